@@ -32,8 +32,9 @@ import (
 // confirmed raise no alarm. A recovery and a rebuild write new stores, which have no history.
 
 const (
-	historyMax   = 32          // entries, two for each term
-	historyEvery = time.Second // a crash forgets the entries of this time
+	historyMax   = 32                    // entries, two for each term
+	historyEvery = time.Second           // a crash forgets the entries of this time
+	historyRetry = 50 * time.Millisecond // until there is a link to the leader
 )
 
 // historyKey is the key of the entries, as JSON, in the stable store of a group. Older builds ignore it.
@@ -72,8 +73,17 @@ type history struct {
 	lacked     atomic.Bool // a leader lacks one of the entries
 	saved      uint64      // index of the last entry in the stable store; used by historyLoop only
 
+	stopped atomic.Pointer[stoppedNode] // the last one, or nil
+
 	mu      sync.Mutex
 	entries []EntryID // by index
+}
+
+// stoppedNode is a node that has stopped, because this replica as its leader lacked an entry.
+type stoppedNode struct {
+	name   string
+	server raft.ServerID // "" if it was no member
+	index  uint64
 }
 
 // load reads the stable store. A damaged history counts as none.
@@ -184,10 +194,23 @@ func (g *Group) checkEntries(q *raft.AppendEntriesRequest) error {
 	applied := g.fsm.history.lastIndex() // before the term: a deposed leader may have any entries
 	for _, l := range q.Entries {
 		if l.Index <= applied && q.Term >= g.raft.CurrentTerm() && g.excludes(idOfEntry(l)) {
-			return g.stopAndKeep(nodeOf(raft.ServerID(q.ID)), l.Index)
+			leader := nodeOf(raft.ServerID(q.ID))
+			g.fsm.history.lacked.Store(true)
+			g.informLeader(leader)
+			return g.stopAndKeep(leader, l.Index)
 		}
 	}
 	return nil
+}
+
+// informLeader sends the history to the leader before this node stops, so that the status has the reason.
+func (g *Group) informLeader(leader string) {
+	ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
+	defer cancel()
+	for g.opts.Peers != nil && !g.opts.Peers.Up(leader) && ctx.Err() == nil {
+		time.Sleep(historyRetry)
+	}
+	_ = g.checkLeader(ctx, leader) // the node stops whatever the answer is
 }
 
 // HistoryRequest asks a leader whether it has entries that the sender has applied.
@@ -244,10 +267,32 @@ func (n *Node) onHistory(ctx context.Context, from string, q HistoryRequest) (Hi
 	case !led, r.raft.CurrentTerm() != term, r.fsm.history.generation != q.Generation:
 		return HistoryReply{}, transport.Errorf(api.CodeNotLeader, "this node does not lead generation %d of group %d", q.Generation, q.Group)
 	case i < 0:
+		if x := r.fsm.history.stopped.Load(); x != nil && x.name == from { // it has returned with another copy
+			r.fsm.history.stopped.CompareAndSwap(x, nil)
+		}
 		return HistoryReply{}, nil
 	}
+	stopped := &stoppedNode{name: from, index: entries[i].Index}
+	for _, s := range r.servers() {
+		if nodeOf(s.ID) == from {
+			stopped.server = s.ID
+		}
+	}
+	r.fsm.history.stopped.Store(stopped)
 	n.refusals.Log(slog.LevelError, "", r.outdated(n.opts.Name, from, entries[i].Index).Error(), from)
 	return HistoryReply{Lacks: entries[i].Index}, nil
+}
+
+// OutdatedMajority returns why another node has stopped with ErrOutdatedMajority, and what to do. It returns
+// "" if none has, if that node runs again, or if its replica was replaced or removed.
+func (n *Node) OutdatedMajority() (problem, remedy string) {
+	for _, r := range n.replicas.all() {
+		x := r.fsm.history.stopped.Load()
+		if x != nil && !n.peers.Up(x.name) && (x.server == "" || slices.Contains(serverIDs(r.servers()), string(x.server))) {
+			return "a majority was started with outdated data: " + r.outdatedProblem(n.opts.Name, x.name, x.index), "stop " + r.outdatedRemedy()
+		}
+	}
+	return "", ""
 }
 
 // stopAndKeep ends the node with its data as it is, because its leader lacks an entry.
@@ -261,12 +306,20 @@ func (g *Group) stopAndKeep(leader string, index uint64) error {
 // outdated returns the error for an operator. Both sides may have confirmed entries since the folders were
 // copied, so only the operator knows which side is the outdated one.
 func (g *Group) outdated(leader, follower string, index uint64) error {
+	return fmt.Errorf("%w: %s. Stop %s", ErrOutdatedMajority, g.outdatedProblem(leader, follower, index), g.outdatedRemedy())
+}
+
+func (g *Group) outdatedProblem(leader, follower string, index uint64) string {
+	return fmt.Sprintf("the leader %s of %s lacks entry %d, which was confirmed. Node %s has it, keeps its data and stops",
+		leader, describeGroup(g.fsm.currentCatalog().Layout, g.ID()), index, follower)
+}
+
+// outdatedRemedy returns the advice behind the word "stop".
+func (g *Group) outdatedRemedy() string {
 	way := "stop a node whose folder was not replaced, run `ferry cluster recover --lost NODES` there, and start it: what only NODES have is lost"
 	if g.ID() != mainGroup {
 		way = "start the others, and run `ferry shard recover SHARD --lost NODES`, after `ferry cluster recover --lost NODES` " +
 			"if they are also a majority of main: what only NODES have is lost"
 	}
-	return fmt.Errorf("%w: the leader %s of %s lacks entry %d, which was confirmed. Node %s has it, keeps its data and stops. "+
-		"Stop the nodes that run with older copies of their folders (NODES), and start them with their newest folders. If those are gone, %s",
-		ErrOutdatedMajority, leader, describeGroup(g.fsm.currentCatalog().Layout, g.ID()), index, follower, way)
+	return "the nodes that run with older copies of their folders (NODES), and start them with their newest folders. If those are gone, " + way
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,6 +108,12 @@ func TestNodeKeepsItsDataFromAnOutdatedMajority(t *testing.T) {
 					require.ErrorIs(t, intact.Err(), ErrOutdatedMajority)
 					require.Equal(t, last, intact.Group(group).raft.LastIndex())
 					s.stop(intact)
+					s.await(time.Minute, "the status has the reason", func() bool {
+						return slices.ContainsFunc(copies, func(h *host) bool {
+							problem, _ := h.OutdatedMajority()
+							return strings.Contains(problem, "Node c has it")
+						})
+					})
 				}
 
 				s.crash(copies...)
