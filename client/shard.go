@@ -68,6 +68,7 @@ type LayoutNode struct {
 	Zone      string
 	Draining  bool // it gives its replicas away, and gets none
 	Connected bool // to the node that answered
+	Removed   bool // its data folder was given up; it is listed until no shard has a replica there
 }
 
 // Shards returns the shards and the nodes that have their replicas. The connected node answers by
@@ -87,7 +88,7 @@ func (c *Conn) readLayout(ctx context.Context, revision uint64) (ShardLayout, er
 func layoutFrom(list transport.ShardList) ShardLayout {
 	l := ShardLayout{Revision: list.Revision}
 	for _, n := range list.Nodes {
-		l.Nodes = append(l.Nodes, LayoutNode{Name: n.Node, ServerID: n.ServerID, Zone: n.Zone, Draining: n.Draining, Connected: n.Connected})
+		l.Nodes = append(l.Nodes, LayoutNode{Name: n.Node, ServerID: n.ServerID, Zone: n.Zone, Draining: n.Draining, Connected: n.Connected, Removed: n.Removed})
 	}
 	for _, s := range list.Shards {
 		info := ShardInfo{

@@ -63,6 +63,8 @@ type PlacedNode struct {
 	Zone      string
 	Draining  bool // it gives its replicas away, and gets none
 	Connected bool `body:"required"` // to the node that answers
+
+	Removed bool // its data folder was given up, and cannot return
 }
 
 // LayoutChanged is the body of OpLayout.

@@ -56,6 +56,29 @@ const (
 	Notice   Severity = "notice"   // the cluster is healthy nevertheless
 )
 
+// The warnings of a node with which the cluster is not healthy.
+const (
+	WarningNearLimit = "near_limit"
+	WarningOutdated  = "outdated_majority"
+)
+
+// SeverityOf ranks the warning of a node.
+func SeverityOf(w client.NodeWarning) Severity {
+	switch w.Kind {
+	case WarningOutdated:
+		return Critical
+	case WarningNearLimit:
+		return Degraded
+	}
+	return Notice
+}
+
+// Healthy reports whether all problems and warnings are notices.
+func (c Cluster) Healthy() bool {
+	return !slices.ContainsFunc(c.Problems(), func(p Problem) bool { return p.Severity != Notice }) &&
+		!slices.ContainsFunc(c.Warnings, func(w client.NodeWarning) bool { return SeverityOf(w) != Notice })
+}
+
 // Problem is a problem of a node or shard, with its remedy.
 type Problem struct {
 	Severity Severity

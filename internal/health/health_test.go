@@ -81,6 +81,8 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 			kinds: "critical unfit", says: "is paused", last: Unhealthy},
 		"paused and needed": {nodes: "L-~", change: func(c *Cluster) { c.Groups[0].Members[2].Unfit, c.Groups[0].Alarms = "paused", []string{"disk"} },
 			kinds: "critical unreachable, critical unfit, critical disk", says: "acks and purges wait", never: "ferry|still accepted", last: Unhealthy},
+		"outdated": {nodes: "L+-", change: func(c *Cluster) { c.Warnings = []client.NodeWarning{{Node: "n1", Kind: WarningOutdated}} },
+			kinds: "critical unreachable", says: "Keep its data folder", never: "cluster remove|Start it", last: Unreachable},
 		"alarm": {nodes: "L++", change: func(c *Cluster) { c.Groups[0].Alarms = []string{"memory"} }, kinds: "critical memory", says: "--memory-limit", last: Healthy},
 	} {
 		for _, shards := range [][]string{nil, {"main"}} {
@@ -133,4 +135,30 @@ func TestAdviceWaitsForNothingThatCannotHappen(t *testing.T) {
 	c.Groups[0], c.Layout.Nodes[1].Draining = clusterOf("L", "", "main").Groups[0], true
 	require.NotRegexp(t, "cluster drain|without any queue", fmt.Sprint(c.Problems()))
 	require.Contains(t, fmt.Sprint(clusterOf("0", "", "main").Problems()), "without any queue")
+}
+
+func TestNoAdviceStartsANodeThatWasGivenUp(t *testing.T) {
+	c := clusterOf("~--", "", "main", "billing")
+	c.Groups[0], c.Layout.Nodes[2].Removed = clusterOf("L", "", "main").Groups[0], true
+	require.Contains(t, fmt.Sprint(c.Problems()), "not connected: n2. These nodes were given up, and cannot return: n3.")
+	c.Layout.Nodes[1].Removed = true
+	require.NotContains(t, fmt.Sprint(c.Problems()), "Start")
+	require.Contains(t, fmt.Sprint(c.Problems()), "`ferry shard recover billing")
+}
+
+func TestReplicaThatMayBeOnlyPlannedIsNotLost(t *testing.T) {
+	c := clusterOf("-0", "", "main")
+	members := c.Groups[0].Members
+	members[1].MachineVersion = 4 // it runs with the folder that the layout names
+	require.Equal(t, "degraded unreachable, critical no_leader", kindsOf(c))
+	members[0].LastIndex = 7 // a replica has listed the members
+	require.Contains(t, kindsOf(c), "lost_replica")
+}
+
+func TestClusterNearALimitIsNotHealthy(t *testing.T) {
+	c := clusterOf("L++", "", "main")
+	c.Warnings = []client.NodeWarning{{Kind: "token_expires"}}
+	require.True(t, c.Healthy())
+	c.Warnings[0].Kind = WarningNearLimit
+	require.False(t, c.Healthy())
 }

@@ -38,9 +38,16 @@ type replica struct {
 	shard *Shard
 }
 
-func (r replica) isLost() bool  { return r.Lost }
 func (r replica) isUnfit() bool { return r.Unfit != "" }
 func (r replica) isLed() bool   { return r.shard.Led() }
+
+// isLost reports whether the node has had the replica, and runs without it. If no replica of the shard has
+// answered, the members come from the layout, which also lists replicas that are only planned. Then only a
+// data folder that was replaced shows a loss.
+func (r replica) isLost() bool {
+	reported := slices.ContainsFunc(r.shard.Status.Members, func(m client.MemberInfo) bool { return m.Healthy || m.LastIndex > 0 })
+	return r.Lost && (reported || r.MachineVersion == 0)
+}
 
 // fails reports whether the replica is unhealthy although its shard has a leader.
 func (r replica) fails() bool { return !r.Healthy && r.isLed() }
@@ -131,6 +138,10 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 			Title: "node " + n.Name + " " + title, Remedy: advice, Command: command})
 	}
 	switch state := n.State(); {
+	case state == Unreachable && n.Removed:
+		add(Degraded, "unreachable", "was given up, and cannot return with its data folder", "It leaves this list when its shards have leaders, and have replaced its replicas.", nil)
+	case state == Unreachable && slices.ContainsFunc(c.Warnings, func(w client.NodeWarning) bool { return w.Kind == WarningOutdated }):
+		add(Degraded, "unreachable", "does not answer", "Keep its data folder, which may have the only copy of confirmed messages: see the warning "+WarningOutdated+".", nil)
 	case state == Unreachable && c.mayRemove(n): // by server ID, so that the command never hits its replacement
 		add(Degraded, "unreachable", "does not answer", "Start it, or repair the network. If it has stopped by itself, read its log first. Use this command only if the node will never come back.",
 			remedy.Ferry("cluster remove", n.ServerID))
@@ -161,7 +172,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 	}
 	held := those(c.Layout.Shards, func(s client.ShardInfo) bool { return slices.Contains(listed(s), n.Name) })
 	switch {
-	case !n.Draining || !c.mainIsLed(): // both commands need a leader of main
+	case !n.Draining || n.Removed || !c.mainIsLed(): // both commands need a leader of main
 	case n.has(func(r replica) bool { return !r.isLed() }): // that replica cannot move
 	case len(held) > 0:
 		add(Notice, "draining", "is being drained, and still has "+api.Count(len(held), "replica"),

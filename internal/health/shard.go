@@ -150,9 +150,7 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 	default:
 		advice = "It needs a majority of " + list(all) + "."
 	}
-	if len(away) > 0 {
-		advice += " Start the nodes that are not connected: " + list(away) + "."
-	}
+	advice += c.startAdvice(away)
 	if elects && len(lost) > 0 {
 		advice += " These nodes run without a replica. If they had one, start them with their former data folders: " + list(lost) + "."
 	}
@@ -174,11 +172,22 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 	return advice + " Use this command only if their data is gone for good.", withLost(remedy.Ferry("shard recover", s.Name), away)
 }
 
+// startAdvice says which of the nodes that are not connected can be started.
+func (c Cluster) startAdvice(away []string) (advice string) {
+	if down := those(away, func(node string) bool { return !c.Layout.Node(node).Removed }); len(down) > 0 {
+		advice = " Start the nodes that are not connected: " + list(down) + "."
+	}
+	if removed := those(away, func(node string) bool { return c.Layout.Node(node).Removed }); len(removed) > 0 {
+		advice += " These nodes were given up, and cannot return: " + list(removed) + "."
+	}
+	return advice
+}
+
 // mainRecovery says where the command that recovers main has to run, and which other nodes it needs.
 func (c Cluster) mainRecovery(s Shard, left []string) (advice string) {
 	var others []string
 	for _, n := range c.Layout.Nodes {
-		if !n.Connected && !slices.Contains(listed(s.ShardInfo), n.Name) {
+		if !n.Connected && !n.Removed && !slices.Contains(listed(s.ShardInfo), n.Name) {
 			others = append(others, n.Name)
 		}
 	}

@@ -202,7 +202,7 @@ func (c *Catalog) Shards() transport.ShardList {
 	}
 	for i, n := range l.Nodes {
 		list.Nodes = append(list.Nodes, transport.PlacedNode{
-			Node: n.Name, ServerID: n.Folder, Zone: n.Zone, Draining: n.Draining, Connected: c.Connected(&l.Nodes[i]),
+			Node: n.Name, ServerID: n.Folder, Zone: n.Zone, Draining: n.Draining, Connected: c.Connected(&l.Nodes[i]), Removed: l.Banned(n.Folder),
 		})
 	}
 	return list

@@ -16,7 +16,7 @@ var harmOf = map[health.Severity]Harm{health.Critical: Critical, health.Degraded
 // OfCluster returns the problems of the nodes and shards.
 func OfCluster(c status.Cluster) (all []Finding) {
 	for _, w := range c.Warnings {
-		all = append(all, Finding{Harm: Notice, Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: w.Node, Link: clusterPage,
+		all = append(all, Finding{Harm: harmOf[health.SeverityOf(w)], Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: w.Node, Link: clusterPage,
 			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
 	}
 	problems := health.Cluster(c).Problems()

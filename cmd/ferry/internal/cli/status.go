@@ -69,7 +69,7 @@ func (a *app) printStatus(c health.Cluster) error {
 	fmt.Fprintf(&b, "cluster %s, answered by %s\n", c.ClusterID, c.Node)
 	if c.Sharded() {
 		fmt.Fprintln(&b, versionText(c.Groups[0]))
-		if c.Confirmed && !slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Severity != health.Notice }) {
+		if c.Confirmed && c.Healthy() {
 			fmt.Fprintln(&b, "\nall nodes and shards are healthy")
 		}
 	}
