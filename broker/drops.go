@@ -110,7 +110,7 @@ func readDrops(g Group, q *transport.Query) (reply transport.QueryReply, err err
 }
 
 func errNoDrops() error {
-	return transport.Errorf(api.CodeUnsupported, "reading drops needs machine version 4: upgrade all nodes")
+	return transport.Errorf(api.CodeUnsupported, "reading drops needs machine version 4: %s", catchUpAdvice("a node"))
 }
 
 // dropsListed is the number of names that a reply has for each reason.

@@ -153,7 +153,12 @@ func (sh *shard) versionAdvice() string {
 	if sh.leads() {
 		return "upgrade all nodes"
 	}
-	return "try again if node " + sh.o.Node + " is still catching up, or upgrade all nodes if `ferry cluster status` shows an older version"
+	return catchUpAdvice("node " + sh.o.Node)
+}
+
+// catchUpAdvice is the advice about a machine version that a replica has not reached.
+func catchUpAdvice(node string) string {
+	return "try again if " + node + " is still catching up, or upgrade all nodes if `ferry cluster status` shows an older version"
 }
 
 func (sh *shard) paused() bool { return sh.o.Paused(sh.id) }
