@@ -71,8 +71,9 @@ func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Findi
 			all = append(all, dead)
 		}
 		if lost := f.losses[q.Name]; !q.IsDeadLetters() {
-			all = append(all, slices.Concat(lostMessages(q, s, lost), recentDeaths(q, s, lost.dead), limits(q), slowness(q, s))...)
+			all = append(all, slices.Concat(lostMessages(q, s, lost), recentDeaths(q, s, lost.dead), slowness(q, s))...)
 		}
+		all = append(all, limits(q)...)
 	}
 	return all
 }

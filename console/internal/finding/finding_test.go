@@ -81,7 +81,7 @@ func TestEachLimitHasAFindingWithItsOwnAdvice(t *testing.T) {
 		{settings{}, options{MaxReady: new(uint64(10))}, "", "--max-ready 20", "become dead letters", true},
 		{settings{}, options{MaxReadyBytes: new(uint64(40)), RefuseWhenFull: true}, "", "--max-ready-bytes 200", "refuses", false},
 	} {
-		q := client.QueueInfo{Name: "q", Ready: 10, Leased: 5, Bytes: 100, Settings: c.settings, Rules: c.options.Rules(), Topic: c.topic}
+		q := client.QueueInfo{Name: "q", DeadLetter: "q.dlq", Ready: 10, Leased: 5, Bytes: 100, Settings: c.settings, Rules: c.options.Rules(), Topic: c.topic}
 		all := limits(status.Queue{QueueInfo: &q})
 		require.Len(t, all, 1, c.raise)
 		require.Equal(t, "ferry queue update q "+c.raise, all[0].Command.String())
@@ -220,4 +220,11 @@ func TestOnlyDropsThatNobodyAskedForAreFindings(t *testing.T) {
 		{Name: "mended", Reason: api.DropCircle, Messages: 9, Last: start.Add(-2 * missedShown)},
 	}
 	require.Equal(t, []string{"deleted has dropped 1 message: no_route"}, titles(find(t, &Finder{}, nil, s)))
+}
+
+func TestFullDeadLetterQueueIsAFinding(t *testing.T) {
+	letters := client.QueueInfo{Name: "a.dlq", Ready: 10, Settings: client.QueueSettings{MaxMessages: 10}}
+	all := find(t, &Finder{}, nil, sampleOf(start, client.QueueInfo{Name: "a"}, letters))
+	require.Equal(t, []string{"a has 10 dead letters", "a.dlq is 100 % full"}, titles(all))
+	require.Equal(t, "ferry queue update a --dlq-max-messages 20", all[1].Command.String())
 }

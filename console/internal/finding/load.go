@@ -2,6 +2,7 @@ package finding
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
@@ -35,12 +36,19 @@ func limits(q status.Queue) []Finding {
 
 // adviseOn adds what a queue does at a limit, and how to avoid that.
 func (f *Finding) adviseOn(q status.Queue, l api.QueueLimit) {
+	raised := fmt.Sprint(2 * max(l.Max, l.Used, 1))
+	if q.IsDeadLetters() {
+		f.Detail = "At its limit of " + l.MaxText() + ", new dead letters stay in their queue, and count against its limits."
+		f.Remedy = "Redrive dead letters, or raise the limit."
+		f.Command = remedy.Ferry("queue update", strings.TrimSuffix(q.Name, api.DeadLetterSuffix)).Flag("--dlq-"+l.Name, raised)
+		return
+	}
 	f.Detail = fmt.Sprintf("At its limit of %s, it %s.", l.MaxText(), l.Effect())
 	f.Remedy = "Start more consumers, or raise the limit."
 	if mayRefuse := q.Topic == "" || q.Required; mayRefuse && l.Overflow != api.OverflowReject {
 		f.Remedy = "Start more consumers, raise the limit, or let it refuse publishes with --overflow reject."
 	}
-	f.Command = remedy.Ferry("queue update", q.Name).Flag("--"+l.Name, fmt.Sprint(2*max(l.Max, l.Used, 1)))
+	f.Command = remedy.Ferry("queue update", q.Name).Flag("--"+l.Name, raised)
 }
 
 // slowness returns the finding about a queue that delivers, but too slowly.
