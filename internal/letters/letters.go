@@ -71,10 +71,11 @@ func Summary(text string) string {
 
 // Causes are the dead letters in one queue.
 type Causes struct {
-	All     []*Cause // the most frequent first
-	LeftOut int      // rarer causes
-	Looked  int      // dead letters that were grouped
-	More    bool     // the queue has more messages than were read
+	All     []*Cause           // the most frequent first
+	LeftOut int                // rarer causes
+	Looked  int                // dead letters that were grouped
+	Copied  []client.MessageID // letters that an exchange has also routed to other queues, where they have the same IDs
+	More    bool               // the queue has more messages than were read
 }
 
 // Cause has the dead letters that died in the same queue for the same reason, with the same Summary.
@@ -113,6 +114,9 @@ func Read(ctx context.Context, conn *client.Conn, queue string, f client.Filter)
 		}
 		if read++; m.Death != nil && m.State != client.Parked {
 			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At, m.Copied})
+			if m.Copied {
+				c.Copied = append(c.Copied, m.ID)
+			}
 		}
 	}
 	all := byCause(queue, found)

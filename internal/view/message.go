@@ -207,6 +207,7 @@ func PropertiesOf(m *client.BrowsedMessage) map[string]string {
 // DeadLetters is the JSON of `ferry dlq list`.
 type DeadLetters struct {
 	Total  uint64      `json:"total"`
+	Copies uint64      `json:"copies,omitempty"` // further copies of these letters in other queues; the causes include them
 	Causes []DeadCause `json:"causes"`
 }
 

@@ -29,7 +29,7 @@ func (a *app) dlqList() *cobra.Command {
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			l := letterList{a: a, conn: conn, only: strings.Join(args, ""), amqpNames: map[string]string{}}
+			l := letterList{a: a, conn: conn, only: strings.Join(args, ""), amqpNames: map[string]string{}, copied: map[client.MessageID]bool{}}
 			if err := l.read(ctx); err != nil {
 				return err
 			}
@@ -46,6 +46,7 @@ type letterList struct {
 	conn      *client.Conn
 	only      string // a queue; "": all
 	amqpNames map[string]string
+	copied    map[client.MessageID]bool // counted letters of which other queues got copies
 }
 
 func (l *letterList) read(ctx context.Context) (err error) {
@@ -100,11 +101,11 @@ func (l *letterList) add(ctx context.Context, q *client.QueueInfo) error {
 	case found.More || found.LeftOut > 0:
 		l.a.say("Warning: of %s, only the most frequent causes of the first %s are listed.", q.Name, api.Count(found.Looked, "dead letter"))
 	}
+	count, copies := uint64(found.Looked), l.countCopies(found.Copied)
 	if f.DiedIn == "" {
-		l.Total += letters.Count(q)
-	} else {
-		l.Total += uint64(found.Looked)
+		count = max(count, letters.Count(q))
 	}
+	l.Total, l.Copies = l.Total+count-copies, l.Copies+copies
 	for _, c := range found.All {
 		v := view.DeadCause{Queue: q.Name, DiedIn: c.DiedIn, Reason: c.Reason, Cause: c.Title, Example: c.Example,
 			Letters: len(c.IDs), First: c.First.UTC(), Last: c.Last.UTC(), Others: c.Others, Copied: c.Copied}
@@ -114,6 +115,17 @@ func (l *letterList) add(ctx context.Context, q *client.QueueInfo) error {
 		l.Causes = append(l.Causes, v)
 	}
 	return nil
+}
+
+// countCopies returns how many of the letters were already counted in another queue.
+func (l *letterList) countCopies(ids []client.MessageID) (copies uint64) {
+	for _, id := range ids {
+		if l.copied[id] {
+			copies++
+		}
+		l.copied[id] = true
+	}
+	return copies
 }
 
 func (l *letterList) print() error {
@@ -138,6 +150,10 @@ func (l *letterList) print() error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintln(l.a.Out, api.Count(l.Total, "dead letter"))
+	total := api.Count(l.Total, "dead letter")
+	if l.Copies > 0 {
+		total += fmt.Sprintf(" (%d with the copies in other queues)", l.Total+l.Copies)
+	}
+	_, err := fmt.Fprintln(l.a.Out, total)
 	return err
 }

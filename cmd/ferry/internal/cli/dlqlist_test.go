@@ -137,6 +137,7 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 	s.holds(holder, 2, 1)
 	require.Contains(t, s.want(ExitOK, "dlq redrive <orders> --vhost shop --all"), "may be copies")
 	s.holds(orders, 0, 0)
+	require.Contains(t, s.want(ExitOK, "dlq list"), "1 dead letter (2 with the copies in other queues)")
 
 	s.want(ExitOK, "dlq redrive audit --vhost shop --forwarded --all")
 	require.Contains(t, s.want(ExitOK, "dlq redrive <orders> --vhost shop --all"), "may be copies")
