@@ -172,10 +172,14 @@ func (b *Broker) Collector() prometheus.Collector { return b.metrics }
 // QueueMetrics returns the metrics of the busiest queues.
 func (b *Broker) QueueMetrics() prometheus.Gatherer { return b.metrics.queues }
 
+// LastingQueueMetrics is like QueueMetrics, without the queues of the last minutes. Prometheus keeps each
+// series that it has seen, and AMQP clients may declare a queue for every connection or call.
+func (b *Broker) LastingQueueMetrics() prometheus.Gatherer { return b.metrics.lastingQueues }
+
 // QueueMetricsOf returns the metrics of the queues whose names begin with prefix, at most
 // 10,000 in a group.
 func (b *Broker) QueueMetricsOf(prefix string) prometheus.Gatherer {
-	return newQueueMetrics(b, prefix, prefixQueuesMax)
+	return newQueueMetrics(b, prefix, prefixQueuesMax, 0)
 }
 
 // LeaderChanged reports the leader of a group as far as this node knows. self is true when

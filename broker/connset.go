@@ -85,6 +85,13 @@ func (s *connSet) acceptHello(nc net.Conn, user string) error {
 	return nil
 }
 
+// count returns the number of connections that count against ConnectionsMax.
+func (s *connSet) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.helloCount
+}
+
 // add registers a connection whose Hello was answered.
 func (s *connSet) add(c *conn) {
 	s.mu.Lock()

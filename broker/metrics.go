@@ -48,6 +48,7 @@ type metrics struct {
 	diskFree          prometheus.Gauge
 	diskLow           prometheus.Gauge
 	queues            *queueMetrics
+	lastingQueues     *queueMetrics
 
 	failedLogins *prometheus.CounterVec // by door
 	auditLost    prometheus.Counter
@@ -151,7 +152,8 @@ func newMetrics(b *Broker) *metrics {
 		m.diskFree = gauge("disk_free_bytes", "Free space of the file system with the data folder.")
 		m.diskLow = gauge("disk_low_bytes", "Free space below which this node refuses publishes.")
 	}
-	m.queues = newQueueMetrics(b, "", b.o.MetricQueues)
+	m.queues = newQueueMetrics(b, "", b.o.MetricQueues, 0)
+	m.lastingQueues = newQueueMetrics(b, "", b.o.MetricQueues, lastingAge)
 
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		m.descs = append(m.descs, prometheus.NewDesc(prometheus.BuildFQName("ferry", "broker", name), help, labels, nil))

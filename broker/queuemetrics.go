@@ -28,6 +28,11 @@ const (
 	// staysFor is how long a queue keeps its metrics after it was last among the busiest.
 	// Queries over a shorter time have no gaps.
 	staysFor = time.Hour
+
+	// lastingAge is the age from which a queue is in Broker.LastingQueueMetrics. Ages are exact to ageStep,
+	// or to the time between two requests.
+	lastingAge = 10 * time.Minute
+	ageStep    = 10 * time.Second
 )
 
 // queueMetrics exports the metrics of queues. Only the node that leads a group exports them, so
@@ -43,13 +48,15 @@ type queueMetrics struct {
 	b      *Broker
 	prefix string
 	max    int
+	minAge time.Duration // younger queues are left out
 
 	mu      sync.Mutex
 	choices map[uint32]*queueChoice // by group
+	ages    map[uint32]queueAges    // by group
 }
 
-func newQueueMetrics(b *Broker, prefix string, max int) *queueMetrics {
-	return &queueMetrics{b: b, prefix: prefix, max: max, choices: map[uint32]*queueChoice{}}
+func newQueueMetrics(b *Broker, prefix string, max int, minAge time.Duration) *queueMetrics {
+	return &queueMetrics{b: b, prefix: prefix, max: max, minAge: minAge, choices: map[uint32]*queueChoice{}, ages: map[uint32]queueAges{}}
 }
 
 // family is a metric of all queues.
@@ -77,7 +84,7 @@ type queueFamilies struct {
 	maxMessages, maxBytes, breaker           family
 	published, delivered, redelivered, acked family
 	dead, missed, expired, dropped, replaced family
-	drops, limit, limitUsed                  family
+	drops, limit, limitUsed, forwarded       family
 }
 
 func newQueueFamilies() *queueFamilies {
@@ -86,10 +93,11 @@ func newQueueFamilies() *queueFamilies {
 		return family{name: "ferry_queue_" + name + "_messages_total", help: help, counter: true}
 	}
 	return &queueFamilies{
-		leftOut:     family{name: "ferry_broker_queues_left_out", help: "Queues without ferry_queue metrics, because there are more than --metric-queues."},
+		leftOut:     family{name: "ferry_broker_queues_left_out", help: "Queues without ferry_queue metrics, because there are more than --metric-queues, or because they are too new for ?queues=lasting."},
 		messages:    gauge("messages", "Messages in the queue: ready, leased, scheduled, waiting for a retry, or parked."),
 		ready:       gauge("messages_ready", "Messages that can be delivered."),
 		leased:      gauge("messages_leased", "Messages that consumers have and did not settle yet."),
+		forwarded:   gauge("forwarded_letters", "Messages in the queue that are dead letters of other queues, if it has any."),
 		bytes:       gauge("bytes", "Size of the messages in the queue."),
 		consumers:   gauge("consumers", "Connected consumers."),
 		polled:      gauge("polled", "1 if the queue had a take or a wait for one in the last minute, as with HTTP and SQS. Such clients are no consumers."),
@@ -122,7 +130,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 		}
 	}
 	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.polled, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
-		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced, &f.drops, &f.limit, &f.limitUsed} {
+		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced, &f.drops, &f.limit, &f.limitUsed, &f.forwarded} {
 		if len(x.metrics) == 0 {
 			continue
 		}
@@ -137,7 +145,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 
 func (m *queueMetrics) addGroup(f *queueFamilies, rep *replica) {
 	loads := m.loads(rep.group)
-	ids := m.choose(rep.id, loads)
+	ids := m.choose(rep.id, m.oldEnough(rep, loads))
 	group := labelPair("group", groupLabel(rep.id))
 	f.leftOut.add(float64(len(loads)-len(ids)), []*dto.LabelPair{group})
 	now := rep.group.Now().WallMillis
@@ -187,6 +195,47 @@ func (m *queueMetrics) loads(g Group) (all []fsm.QueueLoad) {
 	}
 }
 
+// oldEnough returns the loads of the queues that have existed for minAge.
+func (m *queueMetrics) oldEnough(rep *replica, loads []fsm.QueueLoad) []fsm.QueueLoad {
+	if m.minAge == 0 {
+		return loads
+	}
+	now := queueAge{at: time.Duration(m.b.now())}
+	rep.group.View(func(s *fsm.View) { now.lastID = s.LastQueueID() })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	ages := m.ages[rep.id].add(now, m.minAge)
+	m.ages[rep.id] = ages
+	if i := slices.IndexFunc(loads, func(q fsm.QueueLoad) bool { return q.ID > ages[0].lastID }); i >= 0 {
+		return loads[:i]
+	}
+	return loads
+}
+
+// queueAge says that the queues up to an ID existed at a time. The state has no time of creation.
+type queueAge struct {
+	at     time.Duration
+	lastID uint64
+}
+
+// queueAges has the recent requests for the metrics of a group. The queues of the first are old enough.
+type queueAges []queueAge
+
+// add notes a request. Without a recent one, as on a new leader, all present queues count as old: their
+// series and alerts must have no gap.
+func (all queueAges) add(now queueAge, minAge time.Duration) queueAges {
+	if len(all) == 0 || now.at-all[len(all)-1].at > minAge {
+		return queueAges{now}
+	}
+	if now.at-all[len(all)-1].at >= ageStep {
+		all = append(all, now)
+	}
+	for len(all) > 1 && now.at-all[1].at >= minAge {
+		all = all[1:]
+	}
+	return all
+}
+
 func (m *queueMetrics) choose(group uint32, loads []fsm.QueueLoad) []uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -227,6 +276,9 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	f.expired.add(float64(q.Expired), labels)
 	if !q.DeadLetters {
 		f.dropped.add(float64(q.Overflowed), labels)
+	}
+	if q.Forwarded > 0 {
+		f.forwarded.add(float64(q.Forwarded), labels)
 	}
 	if q.Replaces {
 		f.replaced.add(float64(q.Replaced), labels)

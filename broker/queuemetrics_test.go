@@ -309,3 +309,32 @@ func TestExpiredDeadLettersAreCountedForTheDeadLetterQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyLastingQueuesGetSeries(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		s.declare("old", client.QueueSettings{}, client.QueueOptions{})
+		require.Contains(t, gathered(t, s.a.LastingQueueMetrics()), "ferry_queue_messages old")
+		s.declare("new", client.QueueSettings{}, client.QueueOptions{})
+		for minute := range 13 {
+			short := fmt.Sprint("short", minute)
+			s.declare(short, client.QueueSettings{}, client.QueueOptions{ExpiresAfter: 3 * time.Minute})
+			time.Sleep(time.Minute)
+			got := gathered(t, s.a.LastingQueueMetrics())
+			require.NotContains(t, fmt.Sprint(got), "short")
+			require.Positive(t, got["ferry_broker_queues_left_out"])
+			_, has := got["ferry_queue_messages new"]
+			require.Equal(t, minute >= 10, has, minute)
+			require.Contains(t, gathered(t, s.a.QueueMetrics()), "ferry_queue_messages "+short)
+		}
+	})
+}
+
+func TestForwardedLettersHaveAMetric(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		s.declare("parking", client.QueueSettings{}, client.QueueOptions{})
+		s.declare("ring", client.QueueSettings{}, client.QueueOptions{MaxReady: new(uint64(1)), DeadLetterTarget: "parking"})
+		s.put("ring", "one", "two")
+		time.Sleep(5 * time.Second)
+		wantMetrics(t, gathered(t, s.a.QueueMetrics()), map[string]float64{"ferry_queue_forwarded_letters parking": 1})
+	})
+}

@@ -1,0 +1,42 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/limit"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// userLimitMin is the lowest limit of a user's connections whose use is reported. A lower one is meant to
+// be used up, for example by a service that must run only once.
+const userLimitMin = 10
+
+// NoteLimits notes the use of the broker's limits, and of those of the shards that this node leads.
+func (b *Broker) NoteLimits(all *limit.Uses) {
+	limit.Note(all, limit.Connections, b.conns.count(), b.o.ConnectionsMax, "")
+	rules, _ := b.rules.usable(false) // older ones will do
+	b.limits.note(all, rules)
+	for _, rep := range b.replicas.all() {
+		if !rep.leads() {
+			continue
+		}
+		rep.group.View(func(s *fsm.View) { s.NoteLimits(all) })
+		for next := uint64(1); next != 0; {
+			rep.group.View(func(s *fsm.View) { next = s.NoteQueueLimits(all, next, queuesAtOnce) })
+		}
+	}
+}
+
+// ConnectionsLimit returns how many connections the node could have now, if all new ones were native.
+func (b *Broker) ConnectionsLimit() int {
+	return min(b.o.ConnectionsMax, b.conns.count()+b.o.Budget.Connections.Admits(plainConnBytes))
+}
+
+func (l *userLimits) note(all *limit.Uses, rules *access.Rules) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for name, u := range l.users {
+		if user := rules.User(name); user != nil && user.Connections >= userLimitMin {
+			limit.Note(all, limit.UserConnections, u.connections, user.Connections, name)
+		}
+	}
+}
