@@ -167,7 +167,7 @@ func newLimits(n *node) *limits {
 		node:        n,
 		memory:      desc("memory_limit_bytes", "Memory limit of the process; 0: none."),
 		live:        desc("memory_live_bytes", "Memory in use, as found by the last garbage collection."),
-		connections: desc("connections_limit", "Limit of client connections."),
+		connections: desc("connections_limit", "Limit of client connections: the lowest by --connections, open files and free memory."),
 		refused:     desc("refused_total", "Refused connections, gossip messages and frames of other nodes, by kind.", "kind"),
 	}
 }
@@ -188,7 +188,7 @@ func (l *limits) Collect(ch chan<- prometheus.Metric) {
 	gauge(l.memory, float64(memoryLimit(l.node.conf)))
 	live, _ := liveHeap()
 	gauge(l.live, float64(live))
-	gauge(l.connections, float64(l.node.files.clients))
+	gauge(l.connections, float64(l.node.broker.ConnectionsLimit()))
 	for kind, n := range l.node.refusals.Totals() {
 		ch <- prometheus.MustNewConstMetric(l.refused, prometheus.CounterValue, float64(n), kind)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/config"
@@ -41,7 +42,7 @@ type httpServer struct {
 
 // sources has what the server reports.
 type sources struct {
-	node   prometheus.Gatherer
+	node   func(lasting bool) ([]*dto.MetricFamily, error)  // with lasting, new queues are left out
 	queues func(prefix string) (prometheus.Gatherer, error) // metrics of the queues whose names begin with prefix
 	ready  func(asVoter bool) error                         // returns why the node is not ready, or nil
 	web    *console.Console                                 // the console, or nil
@@ -162,7 +163,8 @@ func limitScrapes(serve userHandler) userHandler {
 }
 
 func (s sources) serveNodeMetrics(w http.ResponseWriter, r *http.Request, user string) {
-	s.writeMetrics(w, r, s.node, user)
+	lasting := r.URL.Query().Get("queues") == "lasting"
+	s.writeMetrics(w, r, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return s.node(lasting) }), user)
 }
 
 // serveQueueMetrics serves the metrics of the queues that a request selects by ?prefix=.

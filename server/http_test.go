@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/broker"
@@ -26,7 +27,8 @@ func TestHTTP(t *testing.T) {
 	reg.MustRegister(collectors.NewGoCollector())
 	notReady := errors.New("no leader (1 of 3 voters reachable)")
 	var why error
-	from := sources{node: reg, ready: func(bool) error { return why }, queues: func(prefix string) (prometheus.Gatherer, error) {
+	gather := func(bool) ([]*dto.MetricFamily, error) { return reg.Gather() }
+	from := sources{node: gather, ready: func(bool) error { return why }, queues: func(prefix string) (prometheus.Gatherer, error) {
 		if prefix == "" {
 			return nil, errNotStarted
 		}
@@ -100,7 +102,7 @@ func TestAnAddressThatMustWaitIsToldHowLong(t *testing.T) {
 	err := asRefusal(&transport.Error{Code: api.CodeDenied, RetryAfterMs: 2500})
 	answers := map[string]*httptest.ResponseRecorder{"metrics": httptest.NewRecorder()}
 	refuse(answers["metrics"], err)
-	for _, d := range doors(httpAccess{conf: new(config.Config)}, budget.New(budget.Options{}), "") {
+	for _, d := range doors(httpAccess{conf: new(config.Config)}, budget.New(budget.Options{}), "", slog.Default()) {
 		answers[d.Name()] = httptest.NewRecorder()
 		d.Refuse(answers[d.Name()], httptest.NewRequest(http.MethodGet, "/", nil), asProblem(err))
 	}

@@ -51,6 +51,7 @@ type node struct {
 	caughtUp catchUp
 
 	recoveries recoveries
+	nearLimits limitWatch
 }
 
 // startNode starts all parts, each after those that it needs. plain is a log without
@@ -268,7 +269,7 @@ func (n *node) openBroker() error {
 	}
 	n.cluster.Peers().Handle(requestStatus, n.admin().onStatus)
 	n.cluster.Peers().Handle(requestReport, n.onReport)
-	return errors.Join(n.registry.Register(b.Collector()), n.registry.Register(newLimits(n)),
+	return errors.Join(n.registry.Register(b.Collector()), n.registry.Register(newLimits(n)), n.registry.Register(&n.nearLimits),
 		n.registry.Register(prometheus.CollectorFunc(n.collectWarnings)))
 }
 

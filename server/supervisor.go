@@ -103,7 +103,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
 	s.base.MustRegister(budgetMetrics(s.budget)...)
-	from := sources{node: prometheus.GathererFunc(s.gather), queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.brokerForClients}}
+	from := sources{node: s.gather, queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.brokerForClients}}
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
@@ -168,12 +168,13 @@ func (s *Supervisor) open() (*node, error) {
 
 // run runs the node until it stops, with rebuilds in between.
 func (s *Supervisor) run(n *node) {
-	var starting sync.WaitGroup
+	var background sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	starting.Go(func() { s.becomeReady(ctx) })
+	background.Go(func() { s.becomeReady(ctx) })
+	background.Go(func() { s.watchLimits(ctx) })
 	err := s.supervise(n)
 	cancel()
-	starting.Wait()
+	background.Wait()
 	s.endClients()
 	s.err = errors.Join(err, s.http.stop(), s.leaveFolder())
 	s.security.refusals.Close()
@@ -260,11 +261,15 @@ func (s *Supervisor) check(f func(*node) error) error {
 
 // gather returns the metrics of the process and of the running
 // node. No name is in two of the parts, so they need no merge as by prometheus.Gatherers.
-func (s *Supervisor) gather() ([]*dto.MetricFamily, error) {
+func (s *Supervisor) gather(lasting bool) ([]*dto.MetricFamily, error) {
 	parts := []prometheus.Gatherer{s.base}
 	s.mu.Lock()
 	if s.node != nil {
-		parts = append(parts, s.node.registry, s.node.broker.QueueMetrics())
+		queues := s.node.broker.QueueMetrics()
+		if lasting {
+			queues = s.node.broker.LastingQueueMetrics()
+		}
+		parts = append(parts, s.node.registry, queues)
 	}
 	s.mu.Unlock()
 	var all []*dto.MetricFamily

@@ -7,11 +7,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/internal/health"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The warnings of a node are about its setup, or what it knows of the cluster. Unlike those of a group,
+// The warnings of a node are about its setup, its limits, or what it knows of the cluster. Unlike those of a group,
 // they do not move leadership.
 const (
 	warningPassword  = "password_ignored"
@@ -48,6 +49,12 @@ func (n *node) warnings() (all []api.NodeWarning) {
 		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
 	}
 	all = n.settingWarnings(n.broker.OpenToAll())
+	if problem, remedy := n.cluster.OutdatedMajority(); problem != "" {
+		add(health.WarningOutdated, problem, remedy)
+	}
+	if problem, remedy := n.nearLimits.warning(); problem != "" {
+		add(health.WarningNearLimit, problem, remedy)
+	}
 	if problem, remedy := n.security.expiry(); problem != "" {
 		add(warningExpiry, problem, remedy)
 	}
@@ -84,11 +91,12 @@ func withoutRepeats(all []api.NodeWarning) []api.NodeWarning {
 	})
 }
 
-var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of this node needs attention, by kind. It refuses nothing.", []string{"kind"}, nil)
+var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while this node needs attention, by kind. The warning itself refuses nothing.", []string{"kind"}, nil)
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
 	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
+	values[health.WarningNearLimit], values[health.WarningOutdated] = 0, 0
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}

@@ -77,6 +77,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} should not lead, warning: {{ $labels.warning }}"
 
+      - alert: FerryLimitNear
+        expr: max by (job, instance, limit) (ferry_node_limit_used / ferry_node_limit) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}, at which it refuses clients"
+
+      - alert: FerryClientsClosed
+        expr: sum by (job, instance, pool) (increase(ferry_budget_evictions_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} closes connections for lack of memory, pool: {{ $labels.pool }}"
+
       - alert: FerryDiskFullSoon
         expr: |
           predict_linear(ferry_broker_disk_free_bytes[1h], 4 * 3600) < ferry_broker_disk_low_bytes
@@ -141,6 +154,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed certificates or keys"
 
+      - alert: FerryOutdatedMajority
+        expr: max by (job, instance) (max_over_time(ferry_node_warning{kind="outdated_majority"}[1m])) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks confirmed messages, and a node that has them has stopped"
+
+      # For all warnings without an alert of their own.
+      - alert: FerryNodeWarning
+        expr: |
+          max by (job, instance, kind) (
+            ferry_node_warning{kind!~"open|certificate_expires|token_expires|reload_failed|near_limit|outdated_majority"}
+          ) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the warning {{ $labels.kind }}"
+
       - alert: FerryFilesDamaged
         expr: ferry_cluster_body_files_damaged > 0
         for: 5m
@@ -165,13 +195,16 @@ groups:
           sum by (job, group, queue) (ferry_queue_messages_ready{queue!~".+[.]dlq"}) > 0
           and sum by (job, group, queue) (ferry_queue_consumers) == 0
           unless sum by (job, group, queue) (ferry_queue_polled) > 0
+          unless on (job, group, queue) ferry_queue_forwarded_letters >= ferry_queue_messages_ready
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} has {{ $value }} messages and no consumer"
 
       - alert: FerryOldMessages
-        expr: max by (job, group, queue) (ferry_queue_oldest_message_age_seconds{queue!~".+[.]dlq"}) > 600
+        expr: |
+          max by (job, group, queue) (ferry_queue_oldest_message_age_seconds{queue!~".+[.]dlq"}) > 600
+          unless on (job, group, queue) ferry_queue_forwarded_letters >= ferry_queue_messages_ready
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -205,7 +238,7 @@ groups:
           summary: "{{ $labels.job }} has dropped confirmed messages that no setting asked it to drop, reason: {{ $labels.reason }}"
 
       - alert: FerryDeadLetters
-        expr: sum by (job, group, queue) (ferry_queue_messages{queue=~".+[.]dlq"}) > 0
+        expr: sum by (job, group, queue) (ferry_queue_messages{queue=~".+[.]dlq"} or ferry_queue_forwarded_letters) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -33,7 +33,7 @@ func TestRules(t *testing.T) {
 // prometheus is a running Prometheus that scrapes the nodes of a cluster each second.
 type prometheus struct{ address string }
 
-func startPrometheus(t *testing.T, c *nodes.Cluster) prometheus {
+func startPrometheus(t *testing.T, c *nodes.Cluster, moreConfig string) prometheus {
 	t.Helper()
 	rules, err := os.ReadFile("ferry.rules.yml")
 	require.NoError(t, err)
@@ -48,8 +48,11 @@ func startPrometheus(t *testing.T, c *nodes.Cluster) prometheus {
 	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, `
 global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [ferry.rules.yml]
-scrape_configs: [{job_name: ferry, static_configs: [{targets: [%s]}]}]
-`, strings.Join(targets, ", ")), 0o600))
+scrape_configs:
+  - job_name: ferry
+    static_configs: [{targets: [%s]}]
+%s
+`, strings.Join(targets, ", "), moreConfig), 0o600))
 	_, address, err := ports.Free()
 	require.NoError(t, err)
 	log := filepath.Join(dir, "log")
@@ -135,7 +138,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 // a failed node, a full queue, one lost letter and the end of all nodes cause the right alerts.
 func TestPrometheus(t *testing.T) {
 	c, conn := startCluster(t)
-	p := startPrometheus(t, c)
+	p := startPrometheus(t, c, "")
 	p.wantDashboardData(t, conn)
 
 	var rules struct {
@@ -184,6 +187,23 @@ func TestPrometheus(t *testing.T) {
 		require.NoError(t, n.Kill())
 	}
 	p.wantAlerts(t, "FerryClusterDown", "FerryMessagesLost", "FerryNodeDown")
+}
+
+func TestSetupOfTheManualStoresNoSeriesOfNewQueues(t *testing.T) {
+	manual, err := os.ReadFile("../monitoring.md")
+	require.NoError(t, err)
+	c, conn := startCluster(t)
+	work(t, conn, 10)
+	p := startPrometheus(t, c, string(regexp.MustCompile("static_configs: .*\n([^`]*)").FindSubmatch(manual)[1]))
+	p.wantSum(t, conn)
+	require.NoError(t, conn.CreateQueue(t.Context(), "brief", client.QueueSettings{}))
+	require.Eventually(t, func() bool {
+		result, err := p.query("ferry_broker_queues_left_out == 1")
+		return err == nil && len(result) > 0
+	}, time.Minute, 200*time.Millisecond)
+	series, err := p.query(`{queue=~"brief.*"}`)
+	require.NoError(t, err)
+	require.Empty(t, series)
 }
 
 // wantDashboardData publishes and consumes until each query of the dashboard has returned data. A

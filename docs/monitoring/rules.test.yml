@@ -356,3 +356,59 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, instance: n2}
             exp_annotations: {summary: n2 cannot use its changed certificates or keys}
+
+  - name: limits and warnings of a node
+    interval: 1m
+    input_series:
+      - {series: 'ferry_node_limit{job="ferry",instance="n1",limit="connection_memory"}', values: '100x9'}
+      - {series: 'ferry_node_limit_used{job="ferry",instance="n1",limit="connection_memory"}', values: '90x9'}
+      - {series: 'ferry_node_limit{job="ferry",instance="n1",limit="connections"}', values: '100x9'}
+      - {series: 'ferry_node_limit_used{job="ferry",instance="n1",limit="connections"}', values: '22x9'}
+      - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="near_limit"}', values: '1x9'}
+      - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="outdated_majority"}', values: '1x9'}
+      - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="shard_recovered"}', values: '1x9'}
+      - {series: 'ferry_budget_evictions_total{job="ferry",instance="n1",pool="deliveries"}', values: '0 0 2x7'}
+      - {series: 'ferry_budget_evictions_total{job="ferry",instance="n1",pool="requests"}', values: '5x9'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: FerryLimitNear
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, limit: connection_memory}, exp_annotations: {summary: "n1 is at 90% of the limit connection_memory, at which it refuses clients"}}
+      - eval_time: 6m
+        alertname: FerryClientsClosed
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, pool: deliveries}, exp_annotations: {summary: "n1 closes connections for lack of memory, pool: deliveries"}}
+      - eval_time: 6m
+        alertname: FerryOutdatedMajority
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: critical, instance: n1}, exp_annotations: {summary: "n1 lacks confirmed messages, and a node that has them has stopped"}}
+      - eval_time: 6m
+        alertname: FerryNodeWarning
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, kind: shard_recovered}, exp_annotations: {summary: "n1 has the warning shard_recovered"}}
+
+  - name: forwarded dead letters, alone and beside other messages
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="failed"}', values: '3x9'}
+      - {series: 'ferry_queue_forwarded_letters{job="ferry",instance="n1",group="0",queue="failed"}', values: '3x9'}
+      - {series: 'ferry_queue_consumers{job="ferry",instance="n1",group="0",queue="failed"}', values: '0x9'}
+      - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n1",group="0",queue="failed"}', values: '660x9'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="mixed"}', values: '5x9'}
+      - {series: 'ferry_queue_forwarded_letters{job="ferry",instance="n1",group="0",queue="mixed"}', values: '3x9'}
+      - {series: 'ferry_queue_consumers{job="ferry",instance="n1",group="0",queue="mixed"}', values: '0x9'}
+      - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n1",group="0",queue="mixed"}', values: '660x9'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: FerryDeadLetters
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: failed}, exp_annotations: {summary: "3 dead letters in failed"}}
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "3 dead letters in mixed"}}
+      - eval_time: 6m
+        alertname: FerryNoConsumer
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "mixed has 5 messages and no consumer"}}
+      - eval_time: 6m
+        alertname: FerryOldMessages
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "the oldest message of mixed has waited for 11m 0s"}}
