@@ -26,7 +26,7 @@ func (m *manager) openOrAttach(now time.Time) {
 	if m.isResting(phaseRetry) {
 		return
 	}
-	m.control, m.answerBy = m.newStream(), now.Add(answerTimeout)
+	m.control, m.answerBy = m.newStream(), now.Add(answerTimeout<<m.doublings)
 	if !s.opened {
 		m.phase, s.user = phaseOpen, m.link.hello.Principal
 		open := transport.Open{Group: s.group, Session: s.id, Secret: s.secret, IdleExpiryMs: uint32(m.opts.sessionExpiry.Milliseconds())}
@@ -124,7 +124,7 @@ func (m *manager) attached(processed uint64, now time.Time) {
 	s.rewind()
 	m.requests.askAgain()
 	m.ending.stream = 0
-	m.phase, m.tries, m.dialer.redirects = phaseLive, 0, 0
+	m.phase, m.tries, m.doublings, m.dialer.redirects = phaseLive, 0, 0, 0
 	m.setStalled(nil)
 	m.dialer.leaderless.end()
 	for _, k := range m.consumers {

@@ -131,6 +131,24 @@ func TestNoLeader(t *testing.T) {
 	})
 }
 
+func TestSessionOpensAlthoughEveryCommitIsSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			slow := f.Op == transport.OpOpen || f.Op == transport.OpAttach
+			if slow {
+				f.Payload = append([]byte(nil), f.Payload...)
+				time.AfterFunc(answerTimeout+time.Second, func() { fc.take(f) })
+			}
+			return slow
+		})
+		conn := c.connect()
+		defer conn.Close()
+		publish(t, conn, "slow")
+		equal(t, "applied", c.bodies(), []string{"slow"})
+	})
+}
+
 // TestBusyAttachIsTriedAgain: an Attach that is refused because the log entry was full is
 // repeated at the same node, after the time in the answer, without a limit.
 func TestBusyAttachIsTriedAgain(t *testing.T) {

@@ -19,8 +19,9 @@ const (
 	retryMax        = time.Second
 
 	// answerTimeout is how long Open and Attach may take before the client tries another
-	// node.
-	answerTimeout = 3 * time.Second
+	// node. Both need a commit, which slow disks delay at every node. So each timeout doubles the next.
+	answerTimeout      = 3 * time.Second
+	answerDoublingsMax = 2
 	// stallTimeout is how long an operation may take before the client replaces the link,
 	// because the answer must be lost.
 	stallTimeout = 15 * time.Second
@@ -71,6 +72,7 @@ type manager struct {
 	restExtra time.Duration // added to a rest, as the last node has asked
 	closeBy   time.Time     // deadline of Close for ending the session of a resting connection
 	answerBy  time.Time
+	doublings int       // of answerTimeout, since the session was last attached
 	downAt    time.Time // since when no operations are sent
 	reason    error     // why no operations are sent
 	wasLive   bool      // the state that consumers were last notified of
@@ -176,6 +178,7 @@ func (m *manager) advance(now time.Time) time.Time {
 		}
 	case phaseOpen, phaseAttach:
 		if !now.Before(m.answerBy) {
+			m.doublings = min(m.doublings+1, answerDoublingsMax)
 			m.rest(now)
 			m.dropLink(errorf(api.CodeTimeout, "attach", m.link.hello.Node, "no answer"), true, now)
 			m.startRound("", now)
