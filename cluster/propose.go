@@ -113,7 +113,7 @@ func (g *Group) proposalResult(future raft.ApplyFuture, err error) (fsm.Applied,
 
 const enqueueRetryMillis = 250
 
-// unstick appends an entry if the last log entry stays uncommitted although the log does
+// unstick appends an entry if a configuration stays uncommitted although the log does
 // not grow. It returns the index of an uncommitted last entry, or 0. The pilot passes this
 // index to the next call.
 //
@@ -126,8 +126,9 @@ func (g *Group) unstick(stuck uint64) uint64 {
 	if g.leading() == nil || g.raft.CommitIndex() >= last {
 		return 0
 	}
-	if stuck != last {
-		return last
+	var entry raft.Log
+	if stuck != last || g.entries.GetLog(last, &entry) != nil || entry.Type != raft.LogConfiguration {
+		return last // any other entry only waits for slow disks
 	}
 	g.log.Info("the last log entry is not committed: appending another one", "index", last)
 	if err := g.appendSkipped(); err != nil {
