@@ -106,7 +106,7 @@ func TestRefusedLettersAgainstModel(t *testing.T) {
 	checkUntil(t, func() bool { return refuses && drops }, func(t *rapid.T) {
 		h := newHistory(t, c)
 		h.generate.newest, h.generate.letters = command.VersionCurrent, true
-		h.apply(t, []Command{{Command: &command.SetVersion{Version: command.Version(choose(t, "first version", 3, 4, 4))}}})
+		h.apply(t, []Command{{Command: &command.SetVersion{Version: choose(t, "first version", 3, 4, command.VersionCurrent)}}})
 		for range entries {
 			h.step(t)
 			m := h.generate.m

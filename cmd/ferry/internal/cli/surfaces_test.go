@@ -22,6 +22,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
+	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
@@ -241,7 +242,7 @@ func TestEverySettingPassesThroughEverySurface(t *testing.T) {
 
 func TestUpdatesOfQueues(t *testing.T) {
 	t.Parallel()
-	for _, version := range []int{3, 4} {
+	for _, version := range []int{3, 4, int(machine.VersionCurrent)} {
 		s := newSurfaces(t, "--machine-version", strconv.Itoa(version))
 		require.NoError(t, s.node.Conn.RequireMachineVersion(t.Context(), version))
 		s.run(fmt.Sprint("version ", version), func(s surfaces) {
@@ -250,7 +251,7 @@ func TestUpdatesOfQueues(t *testing.T) {
 			s.run("one that deletes says so and asks", deletingUpdate)
 			s.run("a file that deletes asks", deletingFile)
 			s.run("an exchange keeps its key", exchangeKeepsItsKey)
-			if version == 4 {
+			if version >= 4 {
 				s.run("all count at the same time", concurrentUpdates)
 			}
 		})
