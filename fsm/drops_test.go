@@ -16,7 +16,7 @@ import (
 // The model test counts all other drops. It has no users and no recoveries.
 
 func newDropsDriver(t *testing.T) *driver {
-	d := &driver{t: t, s: New(1)}
+	d := newUsersDriver(t)
 	d.ok(&command.SetVersion{Version: command.VersionDrops})
 	return d
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/recorded"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -31,7 +33,8 @@ func TestRecordLogs(t *testing.T) {
 	}
 	folder := fmt.Sprint("testdata/released/version", command.VersionCurrent)
 	for name, logs := range map[string][]recorded.Log{
-		"scripts": scripts, "traffic": recordTraffic(t), "limits": recordTests(t, testsOfLimits), "users": recordTests(t, testsOfUsers),
+		"scripts": scripts, "traffic": recordTraffic(t), "limits": recordTests(t, testsOfLimits, false),
+		"users": recordTests(t, testsOfUsers, false), "upgrades": recordTests(t, testsOfUpgrades, true),
 		"histories": readLogs(t, filepath.Join(folder, "histories.gob.gz")),
 	} {
 		for k := range logs {
@@ -137,11 +140,13 @@ type namedTest struct {
 
 // testsOfLimits reach limits which no test can lower.
 var testsOfLimits = []namedTest{
+	{"contrived bindings", TestContrivedBindingsAreRefusedByNameAlsoBehindOtherPublishes},
 	{"copies in a commit", TestACommitCountsEachCopyOfARoutedMessage},
 	{"detached consumers", TestDetachedConsumersAreCounted},
 	{"end of grace", TestAttachStopsTheEndOfGrace},
 	{"history", TestHistoryIsCut},
 	{"labels", TestLabelsHaveLimits},
+	{"large in memory", TestMemoryShardRefusesLargeMessages},
 	{"long queue", changeLongQueue},
 	{"looks", TestLooksInVainAreBounded},
 	{"missed", TestMissedAsPlanned},
@@ -174,17 +179,39 @@ var testsOfUsers = []namedTest{
 	{"letters", TestLetterIsForwardedOnlyOnceAndAsItWasRead},
 	{"rights for takes", TestTakenLeaseIsSettledOnlyWithTheRightConsume},
 	{"lost takes", TestTakesReturnInPiecesWhenTheirUserLosesConsume},
+	{"feeds", TestAllFeedsAreAdoptedAndNamedAlike},
+	{"drops of stopped feeds", TestMessagesForStoppedBindingsAndSubscriptionsAreCounted},
+	{"drops of letters", TestDroppedDeadLettersKeepTheReasonOfTheirDeath},
+	{"policies without users", TestPoliciesGiveAClusterNoUsers},
+	{"passwords and vhosts", TestOlderClientErasesOnlyThePasswordsOfRemovedUsers},
+	{"removed password", TestRemovedPasswordIsARevocation},
+	{"author of a policy", removeAuthorOfPolicy},
 }
 
-// recordTests runs tests, and records the entries of their drivers.
-func recordTests(t *testing.T, tests []namedTest) (logs []recorded.Log) {
+// testsOfUpgrades choose their machine versions themselves.
+var testsOfUpgrades = []namedTest{
+	{"declarations", TestDeclaringAQueueAgainStopsNoDeadLetter},
+	{"endless failures", TestTakenMessageThatFailsWithoutEndLetsOthersPass},
+	{"forwarded letters", TestRoutedLetterKeepsItsOriginFromVersion4On},
+	{"purge of IDs", TestPurgeRemovesDeduplicationIDsOnlyWithItsFlag},
+	{"redrive", TestRedrivePushesNothingOutFromVersion4On},
+}
+
+// recordTests runs tests, and records the entries of their drivers. It raises each driver to the
+// newest version before its test, or with late after it.
+func recordTests(t *testing.T, tests []namedTest, late bool) (logs []recorded.Log) {
 	var all []*recorded.Log
 	recordDriver = func(d *driver) {
 		_, name, _ := strings.Cut(d.t.Name(), "/")
 		l := &recorded.Log{Name: name, Group: d.s.Group()}
 		all = append(all, l)
 		d.sent = recordEntry(l)
-		d.do(&command.SetVersion{Version: command.VersionCurrent})
+		raise := func() { d.do(&command.SetVersion{Version: command.VersionCurrent}) }
+		if late {
+			d.t.Cleanup(raise)
+		} else {
+			raise()
+		}
 	}
 	defer func() { recordDriver = nil }()
 	for _, x := range tests {
@@ -194,6 +221,46 @@ func recordTests(t *testing.T, tests []namedTest) (logs []recorded.Log) {
 		logs = append(logs, *l)
 	}
 	return logs
+}
+
+// removeAuthorOfPolicy declares, uses and changes queues and exchanges under policies, before and after
+// the author of the policies is removed.
+func removeAuthorOfPolicy(t *testing.T) {
+	const definition = `{"alternate-exchange":"amq.fanout","dead-letter-exchange":"amq.fanout","max-length":5}`
+	d, all := newUsersDriver(t), []string{">"}
+	tenant := access.User{Name: "tenant", Publish: all, Consume: all, Manage: all}
+	d.setUsers(access.User{Name: "author", Admin: true}, tenant)
+	extras := access.Extras{Policies: []access.Policy{
+		{Vhost: "/", Name: "keep", Pattern: ".", Definition: []byte(definition), Owner: "author"},
+		{Vhost: "/", Name: "limit", Pattern: ".", Definition: []byte(`{"max-length":5}`), Owner: "author", Operator: true},
+	}}
+	d.ok(&command.AccessSet{Revision: d.s.access.Rules.Revision(), Extras: extras.Encode()})
+	labels := []api.Label{{Name: vhost.DeclarationLabel, Value: fmt.Sprintf("{%q:%s}", vhost.PolicyField, definition)}}
+	options := api.QueueOptions{Labels: labels, Rules: api.QueueRules{
+		MaxReady: api.LimitOf(5), DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "amq.fanout"},
+	}}
+	use := func(queue string) {
+		exchange := "to-" + queue
+		d.do(&command.QueueCreate{OpHeader: d.as("tenant"), Queue: queue, Options: options, PolicyOwner: "author"})
+		d.do(&command.Bind{OpHeader: d.as("tenant"), Binding: api.Binding{Source: "amq.fanout", Destination: queue}})
+		for _, alternate := range []string{"amq.direct", "amq.fanout"} {
+			d.do(&command.ExchangeCreate{OpHeader: d.as("tenant"), Name: exchange, Exchange: api.Exchange{Alternate: alternate, Labels: labels}, PolicyOwner: "author"})
+			d.do(&command.Route{OpHeader: d.as("tenant"), Count: 1, Records: routedMessage(t, record.Message{}, exchange, "key")})
+		}
+		for _, c := range []api.OptionsChange{
+			{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(1000)}}},
+			{RemoveLabels: []string{vhost.DeclarationLabel}},
+		} {
+			d.do(&command.QueueOptions{OpHeader: d.as("tenant"), Queue: queue, Change: c})
+			d.do(&command.QueueChange{OpHeader: d.as("tenant"), Queue: queue, Change: api.QueueChange{Options: c}})
+		}
+		d.ok(&command.QueueChange{OpHeader: d.as("tenant"), Queue: queue, Change: api.QueueChange{Options: api.OptionsChange{Set: options}}, PolicyOwner: "author"})
+		d.do(&command.Publish{OpHeader: d.as("tenant"), Queue: queue, Count: 6, Records: testRecords(6, 4)})
+	}
+	use("early")
+	d.setUsers(tenant)
+	use("early")
+	use("late")
 }
 
 // reachLimitsOfSession makes one consumer and one request more than a session can have.

@@ -23,6 +23,7 @@ var releases = []release{
 	{1, command.KindAwait, api.CauseRequeued, []api.Cause{api.CauseSessions, api.CauseRequests}},
 	{2, command.KindAccessSet, api.CauseUnreadable, nil},
 	{3, command.KindScheduleTick, api.CauseIDTaken, nil},
+	{4, command.KindQueueChange, api.CauseTooLarge, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During
