@@ -469,6 +469,29 @@ func TestDiskFollowsTheLiveMessages(t *testing.T) {
 	}
 }
 
+// Much memory means large files, and rewriting one that consumers are emptying would be in vain. But
+// when the traffic has ended, the disk follows the messages as closely as with little memory.
+func TestDiskOfAnIdleNodeDoesNotDependOnItsMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newQueueSim(t, 4000, func(_ string, o *NodeOptions) { o.Group.BodyBytes = 32 << 20 })
+		defer b.close()
+		b.onlyInFiles()
+		before, _ := b.bodyFilesOf(l)
+		for range 6 {
+			b.amend(api.AmendDelete, func(message int) bool { return message%2 == 0 })
+			time.Sleep(2 * keepEvery)
+		}
+		busy, _ := b.bodyFilesOf(l)
+		require.Equal(t, before, busy)
+
+		time.Sleep(4 * keepEvery)
+		for _, h := range b.hosts {
+			_, size := b.bodyFilesOf(h)
+			require.Less(t, size, int64(100<<10), "node %s, with 62 messages of 1 KiB", h.name)
+		}
+	})
+}
+
 // A file that is written again is on the disk twice for a while. The node's alarm would stop all its shards.
 func TestFreeingSpaceRaisesNoDiskAlarm(t *testing.T) {
 	for _, otherShards := range []uint32{0, 2} {

@@ -24,6 +24,9 @@ type bodyKeeper struct {
 
 	damaged    map[*body.Segment]*body.LostError // the state or the newest snapshot has them; the value is why the last repair failed, or nil
 	waitsUntil int64                             // the value of taken for which nextRound waits, or 0
+
+	live    uint64    // bytes of all bodies at the last look
+	changed time.Time // the first look that found this value
 }
 
 // keepEvery is how often a bodyKeeper looks at the files if nothing wakes it.
@@ -32,14 +35,20 @@ const keepEvery = 5 * time.Second
 // The files of the state may waste bodyBytes or one part in sparseShare, and the files that only
 // snapshots need bodyBytes or one part in snapshotsShare. So the files take at most 1.35 times the
 // live bodies, and 2.2 times bodyBytes. Near the disk alarm, they may waste only wasteMin each.
+//
+// bodyBytes grows with the node's memory, and spares the rewriting of a file that consumers are about to
+// empty. When the bodies have not changed for idleAfter, idleWaste takes its place.
 const (
 	sparseShare    = 5
 	snapshotsShare = 8
 	wasteMin       = 256 << 10
+	idleWaste      = 2 << 20
+	idleAfter      = 3 * keepEvery
 )
 
 // keep does the work that is due.
 func (k *bodyKeeper) keep() error {
+	k.noteTraffic()
 	if err := k.removeUnused(); err != nil { // first, because the rest needs room
 		return err
 	}
@@ -48,6 +57,15 @@ func (k *bodyKeeper) keep() error {
 		err = k.save()
 	}
 	return errors.Join(err, k.mend(), k.shrink(), k.removeUnused())
+}
+
+// noteTraffic records when the bytes of the bodies have last changed.
+func (k *bodyKeeper) noteTraffic() {
+	was := k.live
+	k.State.View(func(s *fsm.View) { k.live = s.Bodies().Bytes() })
+	if k.live != was || k.changed.IsZero() {
+		k.changed = time.Now()
+	}
 }
 
 func (k *bodyKeeper) segments() (all []*body.Segment) {
@@ -77,7 +95,11 @@ func (k *bodyKeeper) rewrite(of *fsm.State, r body.Range) error {
 
 // allowedWaste returns how many bytes may be wasted beside the live ones.
 func (k *bodyKeeper) allowedWaste(live, share int64) int64 {
-	return min(max(k.bodyBytes(), live/share), max(k.files.room().BeforeAlarm, wasteMin))
+	least := k.bodyBytes()
+	if time.Since(k.changed) >= idleAfter {
+		least = min(least, idleWaste)
+	}
+	return min(max(least, live/share), max(k.files.room().BeforeAlarm, wasteMin))
 }
 
 // shrink writes files with many removed bodies again. The next two snapshots free the old files, so on
