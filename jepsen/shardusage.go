@@ -21,10 +21,9 @@ import (
 // smallDisk has room for the kept part of the stock, and for about half as much again.
 const smallDisk = 192 << 20
 
-// The sizes of the nodes of the set Shards. The seed decides which node has which. With more memory,
-// a node may leave more dead bytes in its files than the limit of its disk allows.
+// The sizes of the nodes of the set Shards. The seed decides which node has which.
 var (
-	memoryLimits = [shardNodes]int64{128 << 20, 256 << 20, 160 << 20, 192 << 20, 128 << 20, 224 << 20}
+	memoryLimits = [shardNodes]int64{128 << 20, 512 << 20, 192 << 20, 256 << 20, 128 << 20, 384 << 20}
 	largerDisks  = [shardNodes - 1]int64{384 << 20, 448 << 20, 512 << 20, 640 << 20, 768 << 20}
 )
 
