@@ -2,11 +2,12 @@
 
 VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Version=$(VERSION)
-RELEASED  := 3b8d04a4
+RELEASED  := 0ea65b3a
 OLD       := build/released-$(RELEASED)
-OLDER     := build/released-80cf660b
-OLDEST    := build/released-a5fe9ad
-RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_SECOND_RELEASE='$(abspath $(OLDER))' FERRY_FIRST_RELEASE='$(abspath $(OLDEST))'
+THIRD     := build/released-3b8d04a4
+SECOND    := build/released-80cf660b
+FIRST     := build/released-a5fe9ad
+RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_THIRD_RELEASE='$(abspath $(THIRD))' FERRY_SECOND_RELEASE='$(abspath $(SECOND))' FERRY_FIRST_RELEASE='$(abspath $(FIRST))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
 BENCH_OUT ?=
@@ -81,7 +82,7 @@ test-console: ## the web console in Chromium, alerts and dashboard in Prometheus
 test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go SDK of AWS (installed from Debian if missing)
 	scripts/test-doors.sh
 
-test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
+test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
 test-release: ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
@@ -91,11 +92,13 @@ test-release: ## install the package in a fresh Debian, run the README with it a
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
 	scripts/test-api.sh $(RELEASED)
 
-test-upgrade: build $(OLD) $(OLDER) $(OLDEST) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (8 min)
+test-upgrade: build $(OLD) $(THIRD) $(SECOND) $(FIRST) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
-	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfTheLastReleaseAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
-	FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(abspath $(OLDER))' go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$'
+	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
+	for old in '$(abspath $(THIRD))' '$(abspath $(SECOND))'; do \
+		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED="$$old" go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
+	done
 
 jepsen: build $(OLD) ## break real clusters in 26 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen

@@ -110,7 +110,8 @@ func (u *rollout) awaitGroup(what string, met func(client.GroupInfo) bool) {
 // held, and upgraded again. No message is lost, no node fails, and no replica is rebuilt.
 // After the version is raised, the cluster refuses a node of the release.
 func TestRollingUpgrade(t *testing.T) {
-	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, "FERRY_RELEASED", 3) })
+	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, "FERRY_RELEASED", 4) })
+	t.Run("third release", func(t *testing.T) { rollingUpgrade(t, "FERRY_THIRD_RELEASE", 3) })
 	t.Run("second release", func(t *testing.T) { rollingUpgrade(t, "FERRY_SECOND_RELEASE", 2) })
 	t.Run("first release", func(t *testing.T) { rollingUpgrade(t, "FERRY_FIRST_RELEASE", 1) })
 }

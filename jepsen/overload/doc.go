@@ -6,6 +6,6 @@
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
 //
-// large_test.go has messages of 16 MiB on nodes with 512 MiB. It needs the last release, so
+// large_test.go has messages of 16 MiB on nodes with 512 MiB. It needs release 0.3.0, so
 // make test-upgrade runs it.
 package overload

@@ -49,9 +49,10 @@ var largeText = sync.OnceValue(func() []byte {
 
 func largeBody(n int) []byte { return largeText()[n : n+largeBytes] }
 
+// releasedProgram returns the program of 0.3.0, the last release without large messages.
 func releasedProgram(t *testing.T) string {
-	path := os.Getenv("FERRY_RELEASED")
-	require.NotEmpty(t, path, "FERRY_RELEASED is not set: use make test-upgrade")
+	path := os.Getenv("FERRY_THIRD_RELEASE")
+	require.NotEmpty(t, path, "FERRY_THIRD_RELEASE is not set: use make test-upgrade")
 	return path
 }
 
@@ -80,7 +81,7 @@ func (s *scene) persist(number int, run func(link) error) {
 	})
 }
 
-// oldConsumer starts a consumer of the last release, and returns the count of its different messages.
+// oldConsumer starts a consumer of 0.3.0, and returns the count of its different messages.
 func (s *scene) oldConsumer(queue string) *atomic.Int64 {
 	cmd := exec.CommandContext(s.ctx, releasedProgram(s.t), "consume", queue, "--follow")
 	cmd.Env, cmd.Stderr = []string{"FERRY_URL=" + s.cluster.URL(0), "FERRY_TIMEOUT=2m"}, os.Stderr

@@ -14,7 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
-// A released client replaces all settings when it updates a queue, and knows none or only some of the options.
+// A client before 0.4.0 replaces all settings when it updates a queue, and knows none or only some of the options.
 func TestOldClientsEraseNothingThatIsNew(t *testing.T) { withOldClients(t, eraseNothingThatIsNew) }
 
 func eraseNothingThatIsNew(t *testing.T, program string) {

@@ -38,10 +38,19 @@ type recording struct {
 	newShards     []string // into which the backup is split
 }
 
-func unpack(t *testing.T, commit, store string) *recording {
-	r := &recording{t: t, commit: commit, store: store, folder: t.TempDir(), node: newOneNode(t)}
-	out, err := exec.Command("tar", "-xzf", released(commit, store+".tar.gz"), "--no-same-owner", "-C", r.folder).CombinedOutput()
+// recordedPassword is the password of every login in the recordings.
+const recordedPassword = "recorded-password"
+
+// untar unpacks an archive into a new folder.
+func untar(t *testing.T, archive string) (folder string) {
+	folder = t.TempDir()
+	out, err := exec.Command("tar", "-xzf", archive, "--no-same-owner", "-C", folder).CombinedOutput()
 	require.NoError(t, err, string(out))
+	return folder
+}
+
+func unpack(t *testing.T, commit, store string) *recording {
+	r := &recording{t: t, commit: commit, store: store, folder: untar(t, released(commit, store+".tar.gz")), node: newOneNode(t)}
 	doors, err := nodes.Loopback(0)
 	require.NoError(t, err)
 	r.api, r.amqp = doors.HTTP, doors.Clients
@@ -54,6 +63,9 @@ func (r *recording) hasUsers() bool { return r.commit != "a5fe9ad" }
 
 // hasShards reports whether the recording has shards, and the other features of machine version 3.
 func (r *recording) hasShards() bool { return r.hasUsers() && r.commit != "80cf660b" }
+
+// hasPolicies reports whether the recording has policies, and the other features of machine version 4.
+func (r *recording) hasPolicies() bool { return hasLargeMessages(r.commit) }
 
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
@@ -85,6 +97,11 @@ func (r *recording) requireLists() {
 		require.NoError(r.t, err)
 		require.JSONEq(r.t, string(bindings), r.ok("exchange", "bindings", "-o", "json"))
 	}
+	if r.hasPolicies() {
+		export, err := os.ReadFile(released(r.commit, r.store+"-export.yml"))
+		require.NoError(r.t, err)
+		require.Contains(r.t, r.ok("export"), strings.TrimSpace(string(export)))
+	}
 	for _, what := range lists {
 		text, err := os.ReadFile(released(r.commit, r.store+"-"+what+"s.json"))
 		require.NoError(r.t, err)
@@ -114,11 +131,51 @@ func (r *recording) requireContents() {
 	require.Equal(r.t, "paid\n", r.as("billing", "consume", "bills", "--count", "1").out)
 	require.Equal(r.t, ExitRefused, r.as("billing", "queue", "purge", "bills").code)
 	require.Equal(r.t, ExitRefused, r.as("", "queue", "list").code)
+	if r.hasPolicies() {
+		require.True(r.t, strings.TrimSpace(r.ok("consume", "large", "--count", "1", "--idle", patience))+"\n" == strings.Repeat("large\n", 200_000), "the large message")
+		r.requireForwardedLetters()
+		r.requirePasswordAndPolicies()
+	}
 	if r.hasShards() {
 		r.ok("user", "add", "anonymous", "--admin") // for the doors
 		r.requireShardsAndJobs()
 		r.requireAMQP()
 		r.requireSQS()
+	}
+}
+
+// requireForwardedLetters returns the letters in a target and behind an exchange to where they died.
+func (r *recording) requireForwardedLetters() {
+	require.Contains(r.t, r.ok("dlq", "list", "imports"), "no such file")
+	for queue, body := range map[string]string{"imports": "import 1\n", "vhost.store.jobs": "job 1\n"} {
+		r.ok("dlq", "redrive", queue, "--all")
+		r.requireMessages(queue, body)
+	}
+}
+
+// requirePasswordAndPolicies logs in to the vhost, and overfills a recorded queue and a new one. The
+// operator policy limits both, and the other policy forwards the message that is pushed out.
+func (r *recording) requirePasswordAndPolicies() {
+	t := r.t
+	conn, err := amqp.Dial("amqp://svc.clerk:" + recordedPassword + "@" + r.amqp + "/store")
+	require.NoError(t, err)
+	defer conn.Close()
+	_, err = amqp.Dial("amqp://svc.clerk:wrong@" + r.amqp + "/store")
+	require.ErrorIs(t, err, amqp.ErrCredentials)
+
+	ch := amqptest.Channel(t, conn)
+	letters, err := ch.Consume("failed", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	for _, queue := range []string{"jobs", "jobs-new"} {
+		for _, arguments := range []amqp.Table{nil, {"x-queue-type": "quorum"}} { // the default of the vhost
+			_, err = ch.QueueDeclare(queue, true, false, false, false, arguments)
+			require.NoError(t, err)
+		}
+		for _, body := range []string{"oldest", "second", "third"} {
+			require.NoError(t, ch.Publish("", queue, false, false, amqp.Publishing{Body: []byte(body)}))
+		}
+		d := amqptest.Receive(t, letters)
+		require.Equal(t, []any{"oldest", queue}, []any{string(d.Body), d.Headers["x-first-death-queue"]})
 	}
 }
 
@@ -203,7 +260,7 @@ func (r *recording) post(path string, header http.Header, body string) string {
 // machine version was raised, and for a cluster that is recovered from the folder.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
@@ -255,7 +312,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -263,10 +320,12 @@ func TestReleasedBackupIsRestored(t *testing.T) {
 // The same holds after a split, which changes only the shards of the names.
 func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 	t.Parallel()
+	ofVersion3 := []string{"a=backlog,rebuilds,reports,mail.fifo,failed.fifo", "b=orders,bills,audit,stopped,full", "c=billing.in", "d=clicks",
+		"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")}
 	for commit, shards := range map[string][]string{
 		"80cf660b": {"a=backlog,full", "b=orders,bills,audit,stopped"},
-		"3b8d04a4": {"a=backlog,rebuilds,reports,mail.fifo,failed.fifo", "b=orders,bills,audit,stopped,full", "c=billing.in", "d=clicks",
-			"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")},
+		"3b8d04a4": ofVersion3,
+		"0ea65b3a": append([]string{"f=vhost.store.>,large,imports,parked"}, ofVersion3...),
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")

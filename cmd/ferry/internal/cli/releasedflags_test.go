@@ -15,7 +15,13 @@ import (
 func released(commit, name string) string { return filepath.Join("testdata", "released", commit, name) }
 
 // releasesWithFlags are the releases whose command line is recorded.
-var releasesWithFlags = []string{"80cf660b", "3b8d04a4"}
+var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a"}
+
+// hasLargeMessages reports whether a release is 0.4.0 or later. Since then the default of --message-max
+// follows the memory limit. It is the one changed default, and never lower than it was.
+func hasLargeMessages(commit string) bool {
+	return !slices.Contains([]string{"a5fe9ad", "80cf660b", "3b8d04a4"}, commit)
+}
 
 // missingLines returns the lines of a file of a release that are not among the present ones.
 func missingLines(t *testing.T, commit, name string, least int, present []string) []string {
@@ -31,8 +37,10 @@ func missingLines(t *testing.T, commit, name string, least int, present []string
 func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 	for _, commit := range releasesWithFlags {
 		present := describeCommands()
-		for i := range present { // the one changed default: it follows the memory limit, and is never lower than it was
-			present[i] = strings.Replace(present[i], `--message-max size default=""`, `--message-max size default="1MiB"`, 1)
+		if !hasLargeMessages(commit) {
+			for i := range present {
+				present[i] = strings.Replace(present[i], `--message-max size default=""`, `--message-max size default="1MiB"`, 1)
+			}
 		}
 		require.Empty(t, missingLines(t, commit, "commands.txt", 500, present), "these have changed since %s, or are gone", commit)
 	}
@@ -42,10 +50,11 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 // a release has printed.
 func TestReleasedSettingsStay(t *testing.T) {
 	for _, commit := range releasesWithFlags {
-		for _, flags := range [][]string{
-			{"--node", "n1", "--memory-limit", "1GiB", "--message-max", "1MiB"}, // their defaults depend on the machine
-			{"--config", released(commit, "settings.yml")},
-		} {
+		given := []string{"--node", "n1", "--memory-limit", "1GiB"} // their defaults depend on the machine
+		if !hasLargeMessages(commit) {
+			given = append(given, "--message-max", "1MiB")
+		}
+		for _, flags := range [][]string{given, {"--config", released(commit, "settings.yml")}} {
 			r := ferry(t, nil, "", append([]string{"server", "--print-config"}, flags...)...)
 			require.Equal(t, ExitOK, r.code, r.err)
 			require.Empty(t, missingLines(t, commit, "settings.yml", 40, strings.Split(r.out, "\n")), flags)

@@ -36,10 +36,14 @@ func TestReleasedClientSession(t *testing.T) {
 		{"a5fe9ad", 1, 0},
 		{"80cf660b", 2, 17}, {"80cf660b", machine.VersionCurrent, 17},
 		{"3b8d04a4", 3, 18}, {"3b8d04a4", machine.VersionCurrent, 18},
+		{"0ea65b3a", 4, 21}, {"0ea65b3a", machine.VersionCurrent, 21},
 	} {
 		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
 			o := newOneNode(t)
 			o.args = append(o.args, "--machine-version", fmt.Sprint(c.version))
+			if hasLargeMessages(c.release) { // its client learns the limit, whose default depends on the machine
+				o.args = append(o.args, "--message-max", "2MiB")
+			}
 			o.start(t)
 			require.Eventually(t, func() bool { return o.machineVersion(t) == c.version }, time.Minute, 20*time.Millisecond)
 			replaySession(t, o, released(c.release, "session.txt"), c.before)

@@ -21,8 +21,9 @@ import (
 
 // The variables that name the programs of releases.
 const (
-	lastRelease          = "FERRY_RELEASED"
-	releaseWithoutShards = "FERRY_SECOND_RELEASE"
+	lastRelease            = "FERRY_RELEASED"
+	releaseWithoutPolicies = "FERRY_THIRD_RELEASE"
+	releaseWithoutShards   = "FERRY_SECOND_RELEASE"
 )
 
 func releasedProgram(t *testing.T, variable string) string {
@@ -33,17 +34,21 @@ func releasedProgram(t *testing.T, variable string) string {
 
 // withOldClients runs a test with the program of each of those releases.
 func withOldClients(t *testing.T, test func(t *testing.T, program string)) {
-	for _, variable := range []string{lastRelease, releaseWithoutShards} {
+	for _, variable := range []string{lastRelease, releaseWithoutPolicies, releaseWithoutShards} {
 		t.Run(variable, func(t *testing.T) { test(t, releasedProgram(t, variable)) })
 	}
 }
 
-// A cluster of the last release with shards goes to this build, back, and forth again under load. Its
+// A cluster of a release with shards goes to this build, back, and forth again under load. Its
 // features work under old and new leaders, no replica is rebuilt, and every shard gets the newest version.
-func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
+func TestShardsOfReleasesAreUpgraded(t *testing.T) {
 	t.Parallel()
-	const version = 3
-	old := releasedProgram(t, lastRelease)
+	for variable, version := range map[string]machine.Version{lastRelease: 4, releaseWithoutPolicies: 3} {
+		t.Run(variable, func(t *testing.T) { upgradeShards(t, releasedProgram(t, variable), version) })
+	}
+}
+
+func upgradeShards(t *testing.T, old string, version machine.Version) {
 	r := startShardRig(t, 3, nodes.Options{Binary: old})
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory",
 		"exchange create shop --type topic", "queue create failed", "exchange bind shop failed --key dead.#",
@@ -72,6 +77,13 @@ func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
 			require.Equal(t, body, string(taken[0].Body))
 			errs, err := r.admin.Settle(r.step(), taken[0].Handle.Ack())
 			require.NoError(t, errors.Join(append(errs, err)...))
+		}
+		if version >= machine.VersionExtras {
+			r.ok(`policy set short ^jobs {"max-length":5} --operator`, "policy delete short --operator")
+			large := strings.Repeat("x", 2<<20)
+			_, err := r.admin.Publish(r.step(), "failed", client.Message{Body: []byte(large)})
+			require.NoError(t, err)
+			require.True(t, r.ok("consume failed --count 1 --idle 1m") == large+"\n", "the large message")
 		}
 		load.continues()
 	}

@@ -1,6 +1,7 @@
 // Command session records the frames between a node and the Go client that this command is
 // compiled with. It prints one frame per line: ">" from the client, "<" from the node. The
 // node must be without data, the only one of its cluster, and at its newest machine version.
+// Start it with --node one, and from 0ea65b3a on with --message-max 2MiB.
 // Purge a missing queue three times first, so that its log is longer than a new one. Run the
 // command in a checkout of the released build, without the files for later builds:
 //
