@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 const (
@@ -196,3 +197,17 @@ func (c *conn) reserveReply(ctx context.Context, bytes int) bool {
 	}
 	return a.Wait(ctx.Done(), bytes)
 }
+
+// LeasedBody returns the body of a leased message again, for a door that has freed it while its client did not
+// read. It returns nil if the message is gone. It checks no rights, and the door reserves the memory.
+func (b *Broker) LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error) {
+	data, err := b.dispatch.Record(ctx, id, size)
+	if len(data) == 0 {
+		return nil, err
+	}
+	v, err := record.Parse(data)
+	return v.Body(), err
+}
+
+// CountUnsent counts messages without acks that a door may have lost by closing a connection.
+func (b *Broker) CountUnsent(messages int) { b.metrics.unsent.Add(float64(messages)) }

@@ -114,7 +114,11 @@ func TestDeliveriesThatWaitDropTheirRecordsAndFindThemAgain(t *testing.T) {
 
 				frames.Close()
 				for _, body := range bodies {
-					require.True(t, body == bodyOf(t, c.delivery()))
+					d := c.delivery()
+					require.True(t, body == bodyOf(t, d))
+					again, err := at.LeasedBody(t.Context(), api.MessageID{Group: d.Group, Index: d.Index, Position: d.Position}, len(body))
+					require.NoError(t, err)
+					require.Equal(t, !x.noAck, body == string(again), "a door finds it while it is leased")
 				}
 				synctest.Wait()
 				require.Equal(t, outputs.Limit(), outputs.Used())

@@ -108,7 +108,7 @@ func newMetrics(b *Broker) *metrics {
 	m.unroutable = counter("unroutable_messages_total", "Messages that clients of this node published to an exchange, and that reached no queue.")
 	m.refusedByQueue = counter("refused_messages_total", "Messages that clients of this node published to an exchange, and that a queue refused; of a transaction all its messages.")
 	m.delivered = counter("delivered_messages_total", "Messages sent to consumers connected to this node.")
-	m.unsent = counter("unsent_messages_total", "Messages for consumers without acks that were lost, because their connection ended before this node could send them, or their client cannot read messages above 1 MiB.")
+	m.unsent = counter("unsent_messages_total", "Messages for consumers without acks that were lost, because their connection ended before this node could send them, or their client cannot read messages above 1 MiB. For an AMQP connection that the node has closed for its memory, those that the client may not have read.")
 	m.forwarded = counter("forwarded_dead_letters_total", "Dead letters that this node, as the leader, has moved to the dead-letter targets or through the dead-letter exchanges of their queues.")
 	m.unroutableLetters = counter("unroutable_dead_letters_total", "Dead letters that this node, as the leader, has dropped because their exchange led to no queue, or only in a circle.")
 	runs := vec("schedule_runs_total", "Messages of due schedules that this node, as the leader, has tried to publish, by outcome.", "outcome")

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"net"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -58,4 +60,18 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 
 func (n amqpNode) Dial(p access.Principal, remote string) (net.Conn, error) {
 	return n.pipe(p, broker.DoorAMQP, remote)
+}
+
+func (n amqpNode) LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error) {
+	b, err := n.broker()
+	if err != nil {
+		return nil, err
+	}
+	return b.LeasedBody(ctx, id, size)
+}
+
+func (n amqpNode) CountUnsent(messages int) {
+	if b, err := n.broker(); err == nil {
+		b.CountUnsent(messages)
+	}
 }

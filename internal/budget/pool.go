@@ -24,8 +24,8 @@ const (
 //     asking. So each client still has one message under way.
 //   - The rest is for accounts that stay within SmallBytes.
 //
-// If an account of the last two kinds finds no room, stalled accounts are evicted until they hold at most
-// half of the pool. Any goroutine may use a Pool and its accounts.
+// If an account of the last two kinds finds no room, stalled accounts shed what they can. Then they are evicted
+// until they hold at most half of the pool: see Client. Any goroutine may use a Pool and its accounts.
 type Pool struct {
 	limit, used atomic.Int64 // changed under mu
 	evictions   atomic.Int64
@@ -106,64 +106,101 @@ func (p *Pool) planEviction() {
 }
 
 func (p *Pool) evict() {
-	for _, a := range p.victims() {
+	stalled := p.stalled()
+	for _, a := range stalled {
+		if a.client.Shed != nil {
+			a.client.Shed()
+		}
+	}
+	for _, a := range p.victims(stalled) {
 		p.evictions.Add(1)
-		a.evict()
+		a.client.Evict()
 	}
 }
 
+// stalled returns the evictable accounts that are stalled.
+func (p *Pool) stalled() (list []*Account) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for a := range p.evictable {
+		if a.holdsStalled() {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// holdsStalled reports whether the account is stalled and holds memory. The mutex is held.
+func (a *Account) holdsStalled() bool { return a.held > 0 && a.Stalled() >= StallTime }
+
 // victims removes the largest stalled accounts from the evictable ones, and returns them.
-func (p *Pool) victims() []*Account {
+func (p *Pool) victims(stalled []*Account) (list []*Account) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.evicting = false
 	p.serveWaiters() // plans the next call if one still starves
-	var stalled []*Account
+	stalled = slices.DeleteFunc(stalled, func(a *Account) bool { return !a.holdsStalled() })
+	slices.SortFunc(stalled, func(a, b *Account) int { return cmp.Compare(b.held, a.held) })
+	var first, last []*Account
 	var held int64
-	for a := range p.evictable {
-		if a.held > 0 && a.Stalled() >= StallTime {
-			stalled, held = append(stalled, a), held+a.held
+	for _, a := range stalled {
+		if held += a.held; a.client.Loses != nil && a.client.Loses() {
+			last = append(last, a)
+		} else {
+			first = append(first, a)
 		}
 	}
-	slices.SortFunc(stalled, func(a, b *Account) int { return cmp.Compare(b.held, a.held) })
-	n := 0
-	for ; held > p.Limit()/2; n++ {
-		held -= stalled[n].held
-		delete(p.evictable, stalled[n])
+	// Pinned accounts that wait are not stalled, but may hold the whole pool until p.finishing has finished.
+	pinnedWait := slices.ContainsFunc(p.waiters, func(w *waiter) bool { return w.account.pinned > 0 })
+	tooMuch := held - p.Limit()/2
+	for _, a := range append(first, last...) {
+		due := a.Stalled() >= a.client.Patience || held > p.Limit()-p.Limit()/16
+		if tooMuch > 0 && due || a == p.finishing && pinnedWait {
+			list, held = append(list, a), held-a.held
+			delete(p.evictable, a)
+		}
+		tooMuch -= a.held // also if it is not due, so that no smaller account is evicted in its place
 	}
-	// Pinned accounts that wait are not stalled, but may hold the whole pool until this one has finished.
-	if slices.Contains(stalled[n:], p.finishing) && slices.ContainsFunc(p.waiters, func(w *waiter) bool { return w.account.pinned > 0 }) {
-		delete(p.evictable, p.finishing)
-		return append(stalled[:n], p.finishing)
-	}
-	return stalled[:n]
+	return list
+}
+
+// Client says how a pool gets the memory of a stalled account back. Its functions may be nil, and must not block.
+type Client struct {
+	// Shed gives back the memory that the account can do without.
+	Shed func()
+	// Evict is called at most once. It must lead to Close, usually by closing the client's connection.
+	Evict func()
+	// Patience is how long the account must be stalled before Evict, if that is longer than StallTime. It does
+	// not apply while stalled accounts hold more than 15/16 of the pool, because small accounts would starve.
+	Patience time.Duration
+	// Loses reports whether Evict can lose messages. Such accounts are evicted last. It must not use the pool.
+	Loses func() bool
 }
 
 // Account counts the bytes that one connection or request holds of a pool.
 type Account struct {
-	pool  *Pool
-	evict func()
-	since *atomic.Pointer[time.Time] // of Stall; nil after Resume
+	pool   *Pool
+	client Client
+	since  *atomic.Pointer[time.Time] // of Stall; nil after Resume
 
 	// The mutex of the pool guards the rest.
 	held, pinned int64
 	closed       bool
 }
 
-// Open returns an empty account, which the caller must close. evict may be nil. Otherwise it is called at
-// most once, when the account is stalled and others need its memory. It must not block, and must lead to
-// Close, usually by closing the client's connection.
-func (p *Pool) Open(evict func()) *Account {
-	return p.open(evict, new(atomic.Pointer[time.Time]))
-}
+// Open returns an empty account, which the caller must close. evict is Client.Evict.
+func (p *Pool) Open(evict func()) *Account { return p.OpenFor(Client{Evict: evict}) }
+
+// OpenFor is like Open, with all options.
+func (p *Pool) OpenFor(c Client) *Account { return p.open(c, new(atomic.Pointer[time.Time])) }
 
 // OpenBeside is like Open, for a client that has an account in another pool. Both accounts have the same
-// function evict, and Stall or Resume of one holds for both.
-func (p *Pool) OpenBeside(other *Account) *Account { return p.open(other.evict, other.since) }
+// Client, and Stall or Resume of one holds for both.
+func (p *Pool) OpenBeside(other *Account) *Account { return p.open(other.client, other.since) }
 
-func (p *Pool) open(evict func(), since *atomic.Pointer[time.Time]) *Account {
-	a := &Account{pool: p, evict: evict, since: since}
-	if evict != nil {
+func (p *Pool) open(c Client, since *atomic.Pointer[time.Time]) *Account {
+	a := &Account{pool: p, client: c, since: since}
+	if c.Evict != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.evictable == nil {

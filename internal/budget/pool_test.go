@@ -90,6 +90,35 @@ func TestStalledAccountsKeepHalfWhenOthersStarve(t *testing.T) {
 	})
 }
 
+func TestPatientAccountsAreEvictedLateAndThoseThatLoseMessagesLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool()
+		stall := func(bytes int, patience time.Duration, loses bool) (a *Account) {
+			a = p.OpenFor(Client{Evict: func() { a.Close() }, Patience: patience, Loses: func() bool { return loses }})
+			a.Force(bytes)
+			a.Stall()
+			return a
+		}
+		lossy, bystander := stall(3*eighth, time.Minute, true), stall(100, 0, false)
+		stall(2*eighth, time.Minute, false)
+		stall(2*eighth, time.Minute, false)
+		taken := startWait(p.Open(nil), nil, eighth)
+		time.Sleep(time.Minute - StallTime)
+		require.Zero(t, p.Evictions())
+		require.True(t, p.Open(nil).Take(SmallBytes))
+
+		time.Sleep(2 * StallTime)
+		require.True(t, taken())
+		require.NotZero(t, lossy.Held())
+		require.NotZero(t, bystander.Held())
+
+		stall(5*eighth, time.Minute, false)
+		taken = startWait(p.Open(nil), nil, 100)
+		time.Sleep(2 * StallTime)
+		require.True(t, taken(), "patience ends when small accounts starve")
+	})
+}
+
 func TestOnePinnedAccountAtATimeExceedsThePool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool()

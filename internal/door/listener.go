@@ -48,7 +48,7 @@ type socket struct {
 	l       *listener
 	refused bool // the node had no memory for it
 
-	tookLittle bool // its last take had only small messages; used by its requests
+	lastTake int // memory of its last take that had messages, or 0; used by its requests
 
 	// If the caller is slow, the node's budget closes the socket when others need this memory.
 	itself, input, answer *budget.Account

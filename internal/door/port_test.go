@@ -344,6 +344,9 @@ func TestATakeWaitsForMemoryButNotBehindLargerOnes(t *testing.T) {
 		}
 		require.NoError(s, take(500_000))
 		require.ErrorIs(s, take(500_000), errNoMemory)
+		sock = s.port.listener.newSocket(nil)
+		require.NoError(s, take(100), "the first take of a connection is not refused")
+		require.NoError(s, take(500_000))
 		time.AfterFunc(memoryWait/2, others.Close)
 		require.NoError(s, take(500_000))
 	})

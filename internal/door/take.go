@@ -104,14 +104,23 @@ func (m *takeMemory) Reserve(ctx context.Context) (int, error) {
 		return bytes, nil
 	case m.sum > 0: // takes that collect would wait for each other
 		return 0, errNoMemory
-	case m.socket.tookLittle:
-		select {
-		case m.port.overtakers <- struct{}{}:
-			return budget.SmallBytes, m.overtake(ctx)
-		default:
-		}
+	case m.socket.lastTake > 0 && m.socket.lastTake <= budget.SmallBytes && m.joinOvertakers():
+		return budget.SmallBytes, m.overtake(ctx)
 	}
-	return bytes, m.grow(ctx, bytes)
+	err := m.grow(ctx, bytes)
+	if err != nil && m.socket.lastTake == 0 && m.joinOvertakers() { // busy AMQP workers can hold the pool for longer
+		return budget.SmallBytes, m.overtake(ctx)
+	}
+	return bytes, err
+}
+
+func (m *takeMemory) joinOvertakers() bool {
+	select {
+	case m.port.overtakers <- struct{}{}:
+		return true
+	default:
+		return false
+	}
 }
 
 // overtake reserves only for small messages, so that their consumer does not wait behind all those of large ones.
@@ -133,7 +142,7 @@ func (m *takeMemory) Keep(taken []client.Taken) {
 		}
 	}
 	if m.set(m.sum + m.largest); m.sum > 0 {
-		m.socket.tookLittle = m.bytes <= budget.SmallBytes
+		m.socket.lastTake = m.bytes
 	}
 	if m.overtakes {
 		m.overtakes = false

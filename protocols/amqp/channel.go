@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -271,10 +272,10 @@ func (ch *openChannel) Send(methods ...frame.Method) {
 }
 
 // SendContent implements channel.Sender.
-func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, written func()) bool {
+func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, leased *client.MessageID, written func()) bool {
 	out := ch.conn.out
-	if channel.IsLarge(len(body)) {
-		return out.add(&ch.muted, mark{written: written, channel: ch.number, body: body}, func(b []byte) []byte {
+	if channel.IsLarge(len(body)) || leased != nil && len(body) > budget.SmallBytes {
+		return out.add(&ch.muted, mark{written: written, body: ch.shareBody(body, leased)}, func(b []byte) []byte {
 			return frame.AppendHeader(frame.AppendMethod(b, ch.number, m), ch.number, frame.Header{BodySize: uint64(len(body)), Properties: properties})
 		})
 	}

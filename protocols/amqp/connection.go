@@ -192,7 +192,7 @@ func (c *connection) isAbandoned() bool {
 // isEvicted reports whether the door has given up the socket for its memory, which is no fault of a message.
 func (c *connection) isEvicted() bool {
 	f := c.failure.Load()
-	return f != nil && f.Error == errStalledReader
+	return f != nil && (f.Error == errStalledReader || f.Error == errBodyGone)
 }
 
 // limitClosing applies the timeouts once the connection has failed or is lost.
@@ -255,11 +255,14 @@ func (c *connection) sayGoodbye(read <-chan struct{}) {
 }
 
 // linger keeps the socket of an evicted client open while it may have the only copies of messages. A closed
-// socket would answer the client's next frame with a reset, which discards them.
+// socket would answer the client's next frame with a reset, which discards them. They count as lost all the
+// same, because a library may drop the messages that it has read when it sees the end of the socket.
 func (c *connection) linger(read <-chan struct{}) {
-	if !c.isEvicted() || !c.shared.SentWithoutAcks.Load() {
+	unread := c.shared.SentWithoutAcks.Count()
+	if !c.isEvicted() || unread == 0 {
 		return
 	}
+	c.port.o.Node.CountUnsent(unread)
 	closeWrite(c.nc)
 	select {
 	case <-read:

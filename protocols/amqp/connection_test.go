@@ -165,10 +165,10 @@ func TestAClientThatDoesNotReadIsNotReadAndHoldsUpNoOther(t *testing.T) {
 func TestAMessageCountsAsWrittenWhenTheSocketHasTakenIt(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
 		c := s.connect(usual)
-		require.True(s, s.link.SendContent(&frame.BasicDeliver{}, nil, nil, func() { s.note("written") }))
+		require.True(s, s.link.SendContent(&frame.BasicDeliver{}, nil, nil, nil, func() { s.note("written") }))
 		c.send(1, &frame.ChannelClose{})
 		require.Empty(s, s.happened())
-		require.False(s, s.link.SendContent(&frame.BasicDeliver{}, nil, nil, func() { s.note("late") }))
+		require.False(s, s.link.SendContent(&frame.BasicDeliver{}, nil, nil, nil, func() { s.note("late") }))
 		next[*frame.BasicDeliver](c, 1)
 		next[*frame.ChannelCloseOk](c, 1)
 		require.Equal(s, []string{"written", "channel closed"}, s.happened())

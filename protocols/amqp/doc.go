@@ -11,7 +11,8 @@
 // Memory is bounded by not reading: the reader waits while too much is unwritten or queued, and at a
 // publish while the connection is blocked or the node's budget has no room (memory.go). Deliveries wait for
 // the budget in the broker. The door takes them over without waiting, so answers never queue behind a
-// client that does not read.
+// client that does not read. Such a client is usually working, so it loses the bodies that wait for it, which
+// are loaded again later (bodies.go), long before it loses its connection.
 //
 // Start reading at port.go, then handshake.go, connection.go and channel.go. session.go leads to the broker.
 //

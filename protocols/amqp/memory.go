@@ -19,6 +19,10 @@ const (
 // blockedAfter is how long a publish waits for memory before the client is told.
 const blockedAfter = time.Second
 
+// readPatience is how long a client may read nothing although others need its memory. Many libraries, such as
+// pika, do not read while the program works on a message.
+const readPatience = 30 * time.Second
+
 var (
 	errStalledReader = frame.Errorf(frame.ConnectionForced,
 		"the client does not read its messages, and others need their memory: set a smaller prefetch, or raise --memory-limit")
@@ -45,14 +49,19 @@ func (c *connection) openAccounts() error {
 		return err
 	}
 	c.accounts = accounts{
-		idle: idle, heldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, nil),
-		publishes: channel.OpenAccounts(&b.Publishes, &b.LargeIn, func() { c.fail(errStalledWriter, 0) }),
-		unwritten: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, func() {
-			c.fail(errStalledReader, 0)
-			_ = c.nc.SetWriteDeadline(time.Now()) // the writer gives up, and frees its buffers
+		idle: idle, heldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}),
+		publishes: channel.OpenAccounts(&b.Publishes, &b.LargeIn, budget.Client{Evict: func() { c.fail(errStalledWriter, 0) }}),
+		unwritten: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{
+			Shed: func() { c.out.shedBodies() }, Evict: c.evict, Patience: readPatience,
+			Loses: func() bool { return c.shared.SentWithoutAcks.Count() > 0 },
 		}),
 	}
 	return nil
+}
+
+func (c *connection) evict() {
+	c.fail(errStalledReader, 0)
+	_ = c.nc.SetWriteDeadline(time.Now()) // the writer gives up, and frees its buffers
 }
 
 func (a *accounts) close() {

@@ -1,6 +1,8 @@
 package amqp
 
 import (
+	"bytes"
+	"crypto/rand"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -18,6 +21,8 @@ import (
 
 // smallNode has pools of 8 MiB for publishes and for deliveries.
 const smallNode = 64 << 20
+
+var noHeartbeats = frame.ConnectionTuneOk{ChannelMax: usual.ChannelMax, FrameMax: usual.FrameMax}
 
 // fill uses a pool up to so many eighths.
 func fill(p *budget.Pool, eighths int64) *budget.Account {
@@ -159,15 +164,18 @@ func TestUnreadReturnsStayWithinTheBudget(t *testing.T) {
 func TestAnEvictedSocketStaysOpenForItsMessagesWithoutAcks(t *testing.T) {
 	for open, withoutAcks := range []bool{false, true} {
 		withMemory(t, 8, smallNode, func(s *scene) {
-			busy, pool := s.connect(frame.ConnectionTuneOk{ChannelMax: usual.ChannelMax, FrameMax: usual.FrameMax}), &s.port.o.Budget.Deliveries
-			s.link.SentWithoutAcks.Store(withoutAcks)
+			busy, pool := s.connect(noHeartbeats), &s.port.o.Budget.Deliveries
+			if withoutAcks {
+				s.link.SentWithoutAcks.Add(1)
+			}
 			for range pool.Limit() >> 20 {
-				s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, 1<<20), nil)
+				s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, 1<<20), nil, nil)
 			}
 			require.True(s, pool.Open(nil).Wait(nil, 0))
 			time.Sleep(time.Minute)
 			require.Equal(s, []string{"channel closed", "session closed"}, s.happened())
 			require.Equal(s, open, s.port.sockets.count())
+			require.Equal(s, open, s.unsent)
 
 			busy.hangUp()
 			synctest.Wait()
@@ -237,10 +245,10 @@ func TestHalfSentLargeMessagesLoseTheirMemoryWhenOthersNeedIt(t *testing.T) {
 
 func TestAnUnreadLargeMessageCountsInItsPoolUntilOthersNeedIt(t *testing.T) {
 	withLargeMessages(t, func(s *scene) {
-		b := s.port.o.Budget
-		s.connect(usual)
+		b, began := s.port.o.Budget, time.Now()
+		s.connect(noHeartbeats)
 		for range 3 {
-			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, largeBody), nil)
+			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, largeBody), nil, nil)
 		}
 		time.Sleep(10 * budget.StallTime)
 		require.EqualValues(s, 3*largeBody, b.LargeOut.Used())
@@ -249,6 +257,61 @@ func TestAnUnreadLargeMessageCountsInItsPoolUntilOthersNeedIt(t *testing.T) {
 		other := b.LargeOut.Open(nil)
 		defer other.Close()
 		require.True(s, other.Wait(nil, largeBody))
+		require.GreaterOrEqual(s, time.Since(began), 30*time.Second)
 		require.EqualValues(s, 1, b.LargeOut.Evictions())
+	})
+}
+
+// pausedWorker returns a client that has read the first frame of a body, and no more while its pool was short.
+func (s *scene) pausedWorker(pool *budget.Pool, body []byte) (_ *rawClient, read []byte) {
+	c := s.connect(noHeartbeats)
+	s.link.SendContent(&frame.BasicDeliver{}, nil, body, &client.MessageID{Index: 1}, func() { s.note("written") })
+	next[*frame.BasicDeliver](c, 1)
+	c.frame()
+	read = bytes.Clone(c.frame().Payload)
+	others := fill(pool, 7)
+	defer others.Close()
+	waiter := pool.Open(nil)
+	defer waiter.Close()
+	go waiter.Wait(nil, len(body))
+	time.Sleep(2 * budget.StallTime)
+	require.Equal(s, len(body), waiter.Held(), "another client has the memory of the body")
+	return c, read
+}
+
+func TestABusyWorkerGivesUpItsMemoryAndStillGetsItsMessage(t *testing.T) {
+	for pool, size := range map[string]int{"deliveries": 500_000, "large_out": 5_000_000} {
+		withLargeMessages(t, func(s *scene) {
+			body := make([]byte, size)
+			rand.Read(body)
+			c, read := s.pausedWorker(s.port.o.Budget.Pools()[pool], body)
+			time.Sleep(time.Hour)
+			require.Empty(s, s.happened())
+
+			elected := time.Now().Add(3 * time.Second)
+			s.leased = func() ([]byte, error) {
+				if time.Now().Before(elected) {
+					return nil, api.CodeNoLeader
+				}
+				return body, nil
+			}
+			for len(read) < size {
+				read = append(read, c.frame().Payload...)
+			}
+			require.True(s, bytes.Equal(body, read))
+			require.Equal(s, []string{"written"}, s.happened())
+			require.Zero(s, s.port.o.Budget.Pools()[pool].Used())
+		})
+	}
+}
+
+func TestAConnectionEndsIfItsShedMessageWasDeleted(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		s.leased = func() ([]byte, error) { return nil, nil }
+		c, _ := s.pausedWorker(&s.port.o.Budget.LargeOut, make([]byte, 2<<20))
+		for err := error(nil); err == nil; {
+			_, err = c.frames.Next()
+		}
+		require.Equal(s, []string{"channel closed", "session closed"}, s.happened(), "its messages get no failure")
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -29,6 +30,10 @@ type Node interface {
 	Rules() *access.Rules
 	// Dial returns a connection to the broker inside of the process, with the rights of a principal.
 	Dial(p access.Principal, remote string) (net.Conn, error)
+	// LeasedBody returns the body of a leased message, or nil if the message is gone. An error may pass.
+	LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error)
+	// CountUnsent counts messages without acks that may be lost.
+	CountUnsent(messages int)
 }
 
 // Options configure a Port.

@@ -46,6 +46,8 @@ type scene struct {
 	options   sessionOptions // of the last session
 	link      *channel.Link  // of the last channel
 	flushTime time.Duration
+	leased    func() ([]byte, error) // answers LeasedBody
+	unsent    int
 }
 
 func withScene(t *testing.T, connections int, play func(s *scene)) {
@@ -117,6 +119,13 @@ func (s *scene) LoginWithCertificate(certs.Role, string) (access.Principal, erro
 func (s *scene) LoginFailed(_ string, why error) { s.note("refused: " + why.Error()) }
 func (s *scene) Rules() *access.Rules            { return access.OpenRules() }
 
+func (s *scene) LeasedBody(context.Context, api.MessageID, int) (body []byte, err error) {
+	s.set(func() { body, err = s.leased() })
+	return body, err
+}
+
+func (s *scene) CountUnsent(messages int) { s.set(func() { s.unsent += messages }) }
+
 func (s *scene) set(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +174,7 @@ type fakeHandler struct {
 
 func (h fakeHandler) Publish(m *frame.BasicPublish, properties, body []byte) error {
 	if m.Mandatory {
-		h.link.SendContent(&frame.BasicReturn{RoutingKey: m.RoutingKey}, properties, body, nil)
+		h.link.SendContent(&frame.BasicReturn{RoutingKey: m.RoutingKey}, properties, body, nil, nil)
 	} else {
 		h.s.note("publish " + m.RoutingKey + " " + string(body[:min(len(body), 10)]))
 	}
@@ -185,7 +194,7 @@ func (h fakeHandler) Handle(ctx context.Context, m frame.Method) error {
 		}
 		h.link.Send(&frame.QueueDeclareOk{Queue: m.Queue})
 	case *frame.BasicGet:
-		h.link.SendContent(&frame.BasicGetOk{}, nil, make([]byte, 1<<20), nil)
+		h.link.SendContent(&frame.BasicGetOk{}, nil, make([]byte, 1<<20), nil, nil)
 	}
 	h.s.note(m.ID().String())
 	return nil

@@ -29,7 +29,7 @@ const (
 type writer struct {
 	frameMax int
 	pool     *budget.Pool
-	memory   *budget.Account // of the pool; has the capacity of the batches
+	memory   *budget.Account // of the pool; has the capacity of the batches, and the shared bodies that are not large
 	large    *budget.Account // has the large bodies
 	progress gate            // notified after each write
 	wake     chan struct{}   // has a value if next, waiting or closed has changed
@@ -38,8 +38,9 @@ type writer struct {
 	reported atomic.Int64    // bytes that are written, and whose callbacks have returned
 
 	mu      sync.Mutex
-	next    *batch   // nil if nothing has gathered, so that an idle connection has no buffer
-	waiting []func() // see WhenRoom
+	next    *batch        // nil if nothing has gathered, so that an idle connection has no buffer
+	waiting []func()      // see WhenRoom
+	bodies  []*sharedBody // that are not written yet, in their order
 	closed  bool
 }
 
@@ -47,16 +48,15 @@ type writer struct {
 type batch struct {
 	bytes   []byte
 	marks   []mark
-	large   int // marks that have a body
+	bodies  int // marks that have a body
 	counted int // in the account
 }
 
-// mark says what follows when the bytes of a batch are written up to end: a large body, and then a call.
+// mark says what follows when the bytes of a batch are written up to end: a shared body, and then a call.
 type mark struct {
 	end     int
-	channel uint16
-	body    []byte // may be nil
-	written func() // may be nil
+	body    *sharedBody // may be nil
+	written func()      // may be nil
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -124,13 +124,15 @@ func (w *writer) add(muted *atomic.Bool, then mark, appendTo func([]byte) []byte
 		b.counted += more
 	}
 	if then.body != nil {
-		w.large.Force(len(then.body))
-		b.large++
+		w.accountOf(then.body).Force(then.body.size)
+		w.bodies = append(w.bodies, then.body)
+		w.sent.Add(int64(then.body.size))
+		b.bodies++
 	}
 	if then.end = len(b.bytes); then.written != nil || then.body != nil {
 		b.marks = append(b.marks, then)
 	}
-	w.sent.Add(int64(len(b.bytes) - before + len(then.body)))
+	w.sent.Add(int64(len(b.bytes) - before))
 	return true
 }
 
@@ -207,9 +209,11 @@ func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
 // discard closes the writer, and frees the frames that it has not written.
 func (w *writer) discard() {
 	w.close()
-	w.take()
 	w.memory.Close()
 	w.large.Close()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.next, w.bodies = nil, nil
 }
 
 // unsignal may only precede take.
@@ -227,19 +231,20 @@ func (w *writer) write(to io.Writer, b *batch) error {
 	marks := b.marks
 	for done := 0; done < len(b.bytes); {
 		end := min(done+writeBytes, len(b.bytes))
-		if b.large > 0 {
+		if b.bodies > 0 {
 			end = min(end, marks[slices.IndexFunc(marks, func(m mark) bool { return m.body != nil })].end)
 		}
+		w.memory.Stall()
 		if err := w.writePart(to, b.bytes[done:end], end-done); err != nil {
 			return err
 		}
 		for done = end; len(marks) > 0 && marks[0].end <= done; marks = marks[1:] {
 			m := &marks[0]
 			if m.body != nil {
-				if err := w.writeBody(to, m); err != nil {
+				if err := w.writeBody(to, m.body); err != nil {
 					return err
 				}
-				b.large--
+				b.bodies--
 			}
 			if m.written != nil {
 				m.written()
@@ -258,22 +263,8 @@ func (w *writer) write(to io.Writer, b *batch) error {
 	return nil
 }
 
-// writeBody writes the large body of a mark, and frees it.
-func (w *writer) writeBody(to io.Writer, m *mark) error {
-	frames := make([]byte, 0, writeBytes)
-	for part := range slices.Chunk(m.body, writeBytes/w.frameMax*(w.frameMax-frame.Overhead)) {
-		if err := w.writePart(to, frame.AppendBody(frames, m.channel, part, w.frameMax), len(part)); err != nil {
-			return err
-		}
-	}
-	w.large.Give(len(m.body))
-	m.body = nil
-	return nil
-}
-
 // writePart writes frames, of which so many bytes were counted as sent.
 func (w *writer) writePart(to io.Writer, frames []byte, sent int) error {
-	w.memory.Stall()
 	if _, err := to.Write(frames); err != nil {
 		return err
 	}

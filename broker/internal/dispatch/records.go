@@ -176,6 +176,16 @@ func (d *Delivery) Withhold(client string, noMemory bool) {
 	}))
 }
 
+// Record returns the record of a leased message, which has at least so many bytes, or nil if it is gone.
+func (n *Node) Record(ctx context.Context, id api.MessageID, bytes int) ([]byte, error) {
+	d := n.groups()[id.Group]
+	if d == nil {
+		return nil, nil
+	}
+	x := transport.Delivery{Group: id.Group, Index: id.Index, Position: id.Position}
+	return d.findRecord(ctx, transport.PeerDelivery{Delivery: x, RecordBytes: uint32(bytes)})
+}
+
 // findRecord returns a record that was dropped, or nil if the message must not be sent.
 func (d *Dispatcher) findRecord(ctx context.Context, x transport.PeerDelivery) ([]byte, error) {
 	status := d.Status()
@@ -185,7 +195,7 @@ func (d *Dispatcher) findRecord(ctx context.Context, x transport.PeerDelivery) (
 	if frames.Oversized(int(x.RecordBytes)) {
 		d.awaitEntry(ctx, x.Delivery.Index)
 	}
-	if ref := d.bodyOf(&x.Delivery); ref.Len() == int(x.RecordBytes) {
+	if ref := d.bodyOf(&x.Delivery); ref.Len() >= int(x.RecordBytes) {
 		if record, err := ref.LoadOwn(); err == nil {
 			return record, nil
 		}

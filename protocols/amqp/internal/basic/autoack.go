@@ -49,8 +49,8 @@ func (d *deliverer) ackWritten() {
 	if len(d.unwritten) == 0 { // the channel has closed and returned it
 		return
 	}
-	d.link.SentWithoutAcks.Store(true)
 	u, late := d.unwritten[0], &d.late
+	d.link.SentWithoutAcks.Add(u.bytes)
 	d.unwritten = dropFront(d.unwritten, 1)
 	late.list, late.bytes = append(late.list, u), late.bytes+u.bytes
 	switch {

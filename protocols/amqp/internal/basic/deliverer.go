@@ -173,7 +173,7 @@ func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 	d.method = frame.BasicDeliver{
 		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.exchange, RoutingKey: content.key,
 	}
-	sent = d.link.SendContent(&d.method, content.properties, m.Body, written)
+	sent = d.link.SendContent(&d.method, content.properties, m.Body, &m.ID, written)
 	m.Message = client.Message{} // the lease may last for hours, and needs no body
 	return sent
 }
@@ -182,13 +182,13 @@ func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, t *client.Taken, noAck bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	u := unacked{tag: d.lastTag + 1, handle: t.Handle}
+	u := unacked{tag: d.lastTag + 1, handle: t.Handle, bytes: len(t.Body)}
 	answer.DeliveryTag = u.tag
 	var written func()
 	if noAck {
 		written = d.ackNext
 	}
-	if d.stopped = d.stopped || !d.link.SendContent(answer, properties, t.Body, written); d.stopped {
+	if d.stopped = d.stopped || !d.link.SendContent(answer, properties, t.Body, &t.ID, written); d.stopped {
 		d.settler.settleNow([]unacked{u}, unstarted)
 	} else {
 		d.keep(u, noAck)

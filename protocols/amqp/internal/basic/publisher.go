@@ -89,7 +89,7 @@ func (r *returnable) sendBack(to channel.Sender) {
 	if body == nil {
 		body = r.content[r.bodyAt:]
 	}
-	to.SendContent(&m, r.content[:r.bodyAt], body, nil)
+	to.SendContent(&m, r.content[:r.bodyAt], body, nil, nil)
 }
 
 func newPublisher(link *channel.Link, stored func(count uint64)) *publisher {

@@ -28,7 +28,7 @@ func (s *sentFrames) Send(methods ...frame.Method) {
 	}
 }
 
-func (s *sentFrames) SendContent(m frame.Method, _, _ []byte, _ func()) bool {
+func (s *sentFrames) SendContent(m frame.Method, _, _ []byte, _ *client.MessageID, _ func()) bool {
 	s.list = append(s.list, m.ID().String())
 	return true
 }

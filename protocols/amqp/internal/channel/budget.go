@@ -34,9 +34,9 @@ func IsLarge(bytes int) bool { return bytes > api.MaxMessageBytes }
 // Accounts count the same thing for small and for large messages.
 type Accounts struct{ Small, Large *budget.Account }
 
-// OpenAccounts opens an account in each pool. They stall together, and each may call evict.
-func OpenAccounts(small, large *budget.Pool, evict func()) Accounts {
-	a := small.Open(evict)
+// OpenAccounts opens an account in each pool. They stall together, and each may call the functions of c.
+func OpenAccounts(small, large *budget.Pool, c budget.Client) Accounts {
+	a := small.OpenFor(c)
 	return Accounts{a, large.OpenBeside(a)}
 }
 

@@ -43,9 +43,31 @@ type Connection struct {
 	Inflow              *Inflow
 	HeldBack            Accounts // deliveries that wait for room in the Socket, or for a prefetch
 	Socket              Socket
-	// SentWithoutAcks is set once the socket has taken a message that its queue no longer has.
-	SentWithoutAcks atomic.Bool
+	// SentWithoutAcks counts the messages that the socket has taken, and that their queues no longer have.
+	SentWithoutAcks LastMessages
 }
+
+// unreadBytes is more than the buffers of both ends of a socket usually hold.
+const unreadBytes = 16 << 20
+
+// LastMessages counts the messages that a client may not have read: those in the last one to two unreadBytes
+// that its socket has taken. Only the connection's writer calls Add.
+type LastMessages struct {
+	count        atomic.Int64
+	newer, bytes int // messages since the count was last cut, and their size
+}
+
+// Add counts a message.
+func (l *LastMessages) Add(bytes int) {
+	l.count.Add(1)
+	if l.newer, l.bytes = l.newer+1, l.bytes+frame.Overhead+bytes; l.bytes >= unreadBytes {
+		l.count.Store(int64(l.newer))
+		l.newer, l.bytes = 0, 0
+	}
+}
+
+// Count returns the number of messages. It is 0 only before the first one.
+func (l *LastMessages) Count() int { return int(l.count.Load()) }
 
 // Socket is the sending side of a connection. Any goroutine may call it.
 type Socket interface {
@@ -65,13 +87,14 @@ type Link struct {
 
 // Sender sends the frames of one channel, in the order of the calls. Any goroutine may call it, also
 // while it holds a lock: a call never blocks, never calls back, and has copied its arguments when it
-// returns, except a large body. Once the channel is closing, nothing is sent.
+// returns, except a body that is large or leased. Once the channel is closing, nothing is sent.
 type Sender interface {
 	Send(methods ...frame.Method)
 	// SendContent sends a method with a message, and reports whether the channel was still open. written
 	// may be nil. Otherwise the connection's writer calls it once the socket has taken the message, in the
 	// order of sending, and never if that fails. It must not block, and may send.
-	SendContent(m frame.Method, properties, body []byte, written func()) bool
+	// leased is nil, or the ID of a message that stays leased until then, so that its body can be loaded again.
+	SendContent(m frame.Method, properties, body []byte, leased *client.MessageID, written func()) bool
 	// Fail closes the channel, or the connection if ErrorOf(err) is hard. cause is the method that has
 	// failed, or 0. A handler returns its error instead. Only the first failure counts.
 	Fail(err error, cause frame.ID)
