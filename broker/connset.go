@@ -72,17 +72,22 @@ func (s *connSet) acceptHello(nc net.Conn, user string) error {
 	if user == access.AdminUser {
 		limit += adminReserve
 	}
+	if !s.o.Budget.Admit("", func() bool { return s.countHello(nc, limit) }) {
+		return transport.Errorf(api.CodeLimit, "too many connections")
+	}
+	return transport.HandshakeDone(nc)
+}
+
+// countHello counts a connection if there are fewer than limit, and reports whether it did.
+func (s *connSet) countHello(nc net.Conn, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.helloCount >= limit {
-		return transport.Errorf(api.CodeLimit, "too many connections")
-	}
-	if err := transport.HandshakeDone(nc); err != nil {
-		return err
+		return false
 	}
 	s.sockets[nc] = true
 	s.helloCount++
-	return nil
+	return true
 }
 
 // count returns the number of connections that count against ConnectionsMax.

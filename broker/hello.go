@@ -171,7 +171,11 @@ func (c *conn) login(h *transport.Hello) (err error) {
 		c.usage.connections = 1
 		return nil
 	}
-	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {
+	connect := func() bool {
+		c.usage, err = c.b.limits.connect(c.rights.user)
+		return err == nil
+	}
+	if !c.b.o.Budget.Admit(c.principal.User, connect) {
 		c.audit(AuditEvent{Op: "login", Code: api.CodeLimit, Detail: transport.AsError(err).Message})
 	}
 	return err

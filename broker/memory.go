@@ -134,6 +134,7 @@ func (c *conn) reserveItself() error {
 	case c.memory.itself.Take(bytes):
 	case c.principal.User == access.AdminUser && pool.Used() < pool.Limit()+adminReserve*encryptedConnBytes:
 		c.memory.itself.Force(bytes)
+	case c.b.o.Budget.AdmitBytes(c.memory.itself, bytes):
 	default:
 		return transport.Errorf(api.CodeLimit, "node %s has no memory for more connections: close some, or raise --memory-limit", c.b.o.Node)
 	}

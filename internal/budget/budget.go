@@ -2,6 +2,7 @@
 //
 // Connections, and messages on their way in or out, take their memory from a Pool before they use it
 // (pool.go). Each purpose has its own, so that publishers never use up the memory that drains the node.
+// For the same reason, blocked publishers give their places to new connections (displace.go).
 //
 // Buffers and logs are divided in advance (sizes.go). Backlogs are not: one shard may use all that the
 // others leave. Only when the node is nearly full, the shards above an equal share are short of room, and
@@ -33,6 +34,8 @@ type Budget struct {
 	LargeIn    Pool // from before they are read until they are answered
 	LargeOut   Pool // from before they are loaded until the socket has taken them
 	LargeReads Pool // that the node reads for itself or for another node; no slow client holds them
+
+	displacer atomic.Pointer[Displacer]
 
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed

@@ -28,7 +28,7 @@ const (
 // listener limits the connections of the port. At the limit it closes the connection whose caller has
 // been silent for the longest time: before a request, within one, or by not reading the answer. It
 // never closes one while a door works on its request. Until there is room, new connections wait.
-// It does the same if the node lacks memory, but then refuses the new connection instead.
+// It does the same if the node lacks memory, but then closes blocked publishers or refuses the new connection instead.
 type listener struct {
 	net.Listener
 	most   int
@@ -80,7 +80,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		if l.closeSlowest() {
 			continue
 		}
-		if l.admit(s, true) {
+		lacksMemory := l.count() < l.most
+		if lacksMemory && l.budget.Admit("", func() bool { return l.admit(s, false) }) || l.admit(s, true) {
 			break
 		}
 		select {

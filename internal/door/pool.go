@@ -32,7 +32,7 @@ type Caller struct {
 // log entries. The broker limits their number, as it does for all clients.
 type pool struct {
 	connect func(context.Context, Caller, ...client.Option) (*client.Conn, error)
-	memory  *budget.Pool
+	memory  *budget.Budget
 	ctx     context.Context // ends with close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -52,7 +52,7 @@ type sharedConn struct {
 	idle  *time.Timer // runs while there are no users
 }
 
-func newPool(connect func(context.Context, Caller, ...client.Option) (*client.Conn, error), memory *budget.Pool) *pool {
+func newPool(connect func(context.Context, Caller, ...client.Option) (*client.Conn, error), memory *budget.Budget) *pool {
 	p := &pool{connect: connect, memory: memory, conns: map[Caller]*sharedConn{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
@@ -128,9 +128,9 @@ func (p *pool) run(ctx context.Context, who Caller, s *sharedConn) {
 			p.remove(who, s, false)
 		}
 	}
-	account := p.memory.Open(nil)
+	account := p.memory.Connections.Open(nil)
 	defer account.Close()
-	if s.err = errNoConnection; await(ctx, account, callerBytes) {
+	if s.err = errNoConnection; p.memory.AdmitBytes(account, callerBytes) || await(ctx, account, callerBytes) {
 		s.conn, s.err = p.connect(ctx, who, client.WithoutRetryBusy(), client.WithRequestTimeout(RequestTimeout),
 			client.WithSessionExpiry(sessionExpiry), client.WithStateFunc(endIfDenied))
 	}

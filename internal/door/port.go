@@ -103,7 +103,7 @@ func Open(l net.Listener, o Options) *Port {
 	if o.Budget == nil {
 		o.Budget = budget.New(budget.Options{})
 	}
-	p := &Port{o: o, listener: newListener(l, o.Connections, o.Budget), pool: newPool(o.Node.Connect, &o.Budget.Connections), served: make(chan struct{})}
+	p := &Port{o: o, listener: newListener(l, o.Connections, o.Budget), pool: newPool(o.Node.Connect, o.Budget), served: make(chan struct{})}
 	p.overtakers, p.jobs = make(chan struct{}, overtakersMax), make(chan struct{}, MaxJobs)
 	p.metrics = newMetrics(p)
 	p.stopping, p.stop = context.WithCancel(context.Background())

@@ -24,6 +24,7 @@ type openChannel struct {
 	muted     atomic.Bool // the handler's frames are dropped
 	failure   atomic.Pointer[failure]
 	sentClose atomic.Bool
+	consumes  atomic.Bool // the client has asked for messages
 
 	finished bool // only used by commands
 
@@ -35,7 +36,7 @@ type openChannel struct {
 	nack    frame.BasicNack
 	reject  frame.BasicReject
 
-	transacts, consumes bool // the client has asked for transactions, and for messages
+	transacts bool // the client has asked for transactions
 }
 
 func newOpenChannel(c *connection, number uint16, memory *budget.Account) *openChannel {
@@ -67,7 +68,7 @@ func (ch *openChannel) receive(f frame.Frame) error {
 	case *frame.TxSelect:
 		ch.transacts = true
 	case *frame.BasicConsume, *frame.BasicGet:
-		ch.consumes = true
+		ch.consumes.Store(true)
 	}
 	ch.submit(command{method: m, size: len(f.Payload)})
 	return nil

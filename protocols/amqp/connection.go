@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
@@ -48,7 +49,8 @@ type failure struct {
 type connection struct {
 	agreement
 	port     *Port
-	nc       net.Conn
+	socket   *socket
+	nc       net.Conn // the socket, or TLS on it
 	frames   *frame.Reader
 	out      *writer
 	shared   *channel.Connection
@@ -62,6 +64,7 @@ type connection struct {
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
 	blocked atomic.Bool  // by the broker
+	alarmed atomic.Bool  // blocked for an alarm, not for a rate
 
 	blocksMu sync.Mutex
 	blocks   int // reasons for which publishes wait: the broker, and a lack of memory
@@ -71,17 +74,19 @@ type connection struct {
 	hurried   <-chan struct{} // closed when the connection has failed or the client has left
 	hurry     context.CancelFunc
 	stopWork  context.CancelFunc // ends shared.Context
+	stopFlush context.CancelFunc // ends shared.Flushing too
 	cleanup   context.Context
 	giveUp    context.CancelFunc
 	requested atomic.Bool // the client has sent connection.close
 	lost      atomic.Bool
+	ended     atomic.Bool // its session and its memory are free
 	failure   atomic.Pointer[failure]
 }
 
 // newConnection connects to the broker, and answers connection.open.
-func newConnection(h *handshake) (_ *connection, err error) {
+func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	p := h.port
-	c := &connection{agreement: h.agreement, port: p, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
+	c := &connection{agreement: h.agreement, port: p, socket: s, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
 	c.ending, c.end = newSignal()
 	c.hurried, c.hurry = newSignal()
 	if err := c.openAccounts(); err != nil {
@@ -94,7 +99,8 @@ func newConnection(h *handshake) (_ *connection, err error) {
 		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
 	}
 	c.cleanup, c.giveUp = context.WithCancel(context.Background())
-	c.shared.Context, c.stopWork = context.WithCancel(c.cleanup)
+	c.shared.Flushing, c.stopFlush = context.WithCancel(c.cleanup)
+	c.shared.Context, c.stopWork = context.WithCancel(c.shared.Flushing)
 
 	ctx, cancel := context.WithTimeout(p.stopping, openTimeout)
 	defer cancel()
@@ -122,6 +128,7 @@ func newSignal() (<-chan struct{}, context.CancelFunc) {
 
 // run serves the connection until it is closed.
 func (c *connection) run() {
+	defer c.ended.Store(true)
 	defer c.accounts.close()
 	defer context.AfterFunc(c.port.stopping, func() { c.fail(errStopping, 0) })()
 	var running sync.WaitGroup
@@ -288,11 +295,12 @@ func (c *connection) setBlocked(reason string) {
 	if c.blocked.Swap(blocked) == blocked {
 		return
 	}
-	c.port.blocked.set(c, blocked) // first, so that others who are refused do not get the memory
-	c.shared.Inflow.SetBlocked(blocked)
+	c.alarmed.Store(blocked && reason != reasonOf(client.ErrRateLimited))
 	if blocked {
-		c.countBlock(1, reason)
+		c.countBlock(1, reason) // first, so that others who are refused do not get the memory
+		c.shared.Inflow.SetBlocked(true)
 	} else {
+		c.shared.Inflow.SetBlocked(false)
 		c.countBlock(-1, "")
 		c.changes.notify()
 	}
@@ -308,6 +316,7 @@ func (c *connection) countBlock(n int, reason string) {
 	if blocked == was {
 		return
 	}
+	c.port.blocked.set(c, blocked)
 	var m frame.Method = &frame.ConnectionUnblocked{}
 	if blocked {
 		m = &frame.ConnectionBlocked{Reason: reason}
@@ -354,6 +363,18 @@ func (s *channelSet) remove(ch *openChannel) {
 		delete(s.all, ch.number)
 		ch.memory.Close()
 	}
+}
+
+// consumes reports whether an open channel has asked for messages.
+func (s *channelSet) consumes() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, ch := range s.all {
+		if ch.consumes.Load() {
+			return true
+		}
+	}
+	return false
 }
 
 // close returns the last channels.

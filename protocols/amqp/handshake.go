@@ -119,7 +119,7 @@ func (h *handshake) run(s *socket) (*connection, error) {
 	if h.vhost, err = findVhost(h.port.o.Node.Rules(), open.Vhost); err != nil {
 		return nil, err
 	}
-	c, err := newConnection(h)
+	c, err := newConnection(h, s)
 	if err != nil {
 		return nil, channel.ErrorOf(err)
 	}

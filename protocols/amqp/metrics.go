@@ -11,7 +11,7 @@ import (
 // metrics are those of a Port. The broker counts the messages.
 type metrics struct {
 	channels, blocked, stalled prometheus.Gauge
-	errors                     *prometheus.CounterVec
+	errors, displaced          *prometheus.CounterVec
 	all                        []prometheus.Collector
 }
 
@@ -26,9 +26,15 @@ func newMetrics(ss *sockets) *metrics {
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ferry_amqp_errors_total", Help: "Channels and connections that the node has closed on --amqp, by reply code.",
 		}, []string{"code"}),
+		displaced: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "ferry_amqp_displaced_connections_total",
+			Help: "Blocked connections on --amqp that were closed to admit new ones, by whether their client had departed. Their unconfirmed messages are lost.",
+		}, []string{"departed"}),
 	}
+	m.displaced.WithLabelValues("true")
+	m.displaced.WithLabelValues("false")
 	m.all = []prometheus.Collector{
-		m.channels, m.blocked, m.stalled, m.errors,
+		m.channels, m.blocked, m.stalled, m.errors, m.displaced,
 		prometheus.NewGaugeFunc(opts("connections", "Open connections on --amqp."), func() float64 { return float64(ss.count()) }),
 		prometheus.NewGaugeFunc(opts("connections_limit", "Limit of the connections on --amqp: the lowest by --connections, open files and free memory."), func() float64 {
 			return float64(min(ss.most, ss.count()+ss.memory.Admits(connectionBytes)))

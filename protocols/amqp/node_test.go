@@ -223,6 +223,25 @@ func TestLimitsOfConnectionsAreNamed(t *testing.T) {
 	amqptest.RequireError(t, err, amqp.NotAllowed, "too many connections")
 }
 
+func TestBlockedPublishersDoNotUseUpTheLimitsOfConnections(t *testing.T) {
+	t.Parallel()
+	n, user := amqptest.Start(t, "--connections", "4", "--disk-low", "1000000GiB"), app()
+	user.Connections = 1
+	token := n.AddUser(user)
+	block := func(conn *amqp.Connection) {
+		blocks := conn.NotifyBlocked(make(chan amqp.Blocking, 100))
+		require.NoError(t, amqptest.Channel(t, conn).Publish("", "q", false, false, amqp.Publishing{}))
+		amqptest.Receive(t, blocks)
+		t.Cleanup(n.Stop) // closing the connection would wait for the end of the alarm
+	}
+	for range 2 {
+		block(n.DialAs("app", token, ""))
+	}
+	for range 5 {
+		block(n.Dial())
+	}
+}
+
 func TestAClusterBelowMachineVersion3RefusesToOpen(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t, "--machine-version", "2")

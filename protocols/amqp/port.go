@@ -73,6 +73,7 @@ func open(l net.Listener, o Options, connect connector) *Port {
 	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections, memory: &o.Budget.Connections}, connect: connect}
 	p.metrics = newMetrics(p.sockets)
 	p.stopping, p.stop = context.WithCancel(context.Background())
+	o.Budget.SetDisplacer(p.blocked.displace)
 	p.running.Go(p.accept)
 	return p
 }
@@ -96,6 +97,7 @@ func (p *Port) accept() {
 			time.Sleep(acceptPause)
 			continue
 		}
+		p.o.Budget.Admit("", func() bool { return p.sockets.count() < p.o.Connections }) // only this goroutine adds sockets
 		if s := p.sockets.admit(p.stopping, nc); s != nil {
 			p.running.Go(func() { p.serve(s) })
 		} else {

@@ -175,8 +175,8 @@ func (c *Channel) Flush(ctx context.Context) error {
 // is gone without a word. If ctx ends first, the caller must end the session, which returns the rest.
 func (c *Channel) Close(ctx context.Context, lost bool) {
 	c.deliverer.stop()
-	_ = c.tx.rollback() // fails only if there is no transaction
-	_ = c.Flush(ctx)    // the publisher has reported its failure
+	_ = c.tx.rollback()          // fails only if there is no transaction
+	_ = c.Flush(c.link.Flushing) // the publisher has reported its failure
 	c.consumers.cancelAll(ctx)
 
 	c.settler.settleNow(c.deliverer.removeUnwritten(), giveBack)

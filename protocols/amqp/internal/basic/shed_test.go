@@ -71,7 +71,7 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 		}
 		b, socket := budget.New(budget.Options{}), &slowSocket{t: t, bodies: make(chan string, 2*count)}
 		link := &channel.Link{Sender: socket, Connection: &channel.Connection{
-			Context: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}), Socket: socket,
+			Context: ctx, Flushing: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}), Socket: socket,
 		}}
 		ch := basic.NewChannel(link, new(basic.Shared), declare.NewChannel(link, declare.NewShared(link.Connection)))
 		require.NoError(t, ch.Handle(ctx, &frame.BasicConsume{Queue: queue, NoAck: noAck}))

@@ -13,7 +13,7 @@ type unacked struct {
 	consumer *consumer        // nil for a get
 	delivery *client.Delivery // of a consumer
 	handle   client.Handle    // of a get
-	bytes    int              // that it takes from the consumer's credit
+	bytes    int              // its size, which it takes from the credit of its consumer
 
 	ackMayWait bool // see autoack.go
 }

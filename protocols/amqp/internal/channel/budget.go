@@ -49,7 +49,7 @@ func (a Accounts) Close() {
 // Admit takes the memory of a new connection, channel or consumer, or returns the error that refuses it.
 func Admit(b *budget.Budget, kind string, bytes int) (*budget.Account, error) {
 	a := b.Connections.Open(nil)
-	if !a.Take(bytes) {
+	if !b.AdmitBytes(a, bytes) {
 		return nil, frame.Errorf(frame.NotAllowed, "this node has no memory for another %s: close idle ones, use another node, or raise --memory-limit", kind)
 	}
 	return a, nil

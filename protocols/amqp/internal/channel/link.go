@@ -27,8 +27,10 @@ type Connection struct {
 	// Context ends when the channels of a closing connection are closed, but at most 3 s after the
 	// connection has failed or is lost. Client works until its queues are deleted too.
 	Context context.Context
-	Client  *client.Conn
-	Vhost   vhost.Name
+	// Flushing ends when a closing channel no longer waits for its publishes, and never before Context.
+	Flushing context.Context
+	Client   *client.Conn
+	Vhost    vhost.Name
 	// User is the user in FerryMQ. Login is the name that the client gave: "guest" for the anonymous user.
 	User, Login string
 	// Rules returns the rights of all users. It may wait for an entry that is being applied.

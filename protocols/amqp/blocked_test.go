@@ -1,0 +1,49 @@
+package amqp
+
+import (
+	"testing"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// block blocks the last connection, and lets it publish.
+func (s *scene) block(c *rawClient, reason, key string) *rawClient {
+	s.options.blocked(reason)
+	next[*frame.ConnectionBlocked](c, 0)
+	c.write(message(1, key, "x"))
+	time.Sleep(time.Minute)
+	return c
+}
+
+func (s *scene) displaced(departed string) int {
+	var m dto.Metric
+	require.NoError(s, s.port.metrics.displaced.WithLabelValues(departed).Write(&m))
+	return int(m.GetCounter().GetValue())
+}
+
+func TestOnlyPublishersThatWaitForAnAlarmAreDisplaced(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		s.connect(noHeartbeats)
+		consumer := s.connect(noHeartbeats)
+		consumer.send(1, &frame.BasicConsume{})
+		s.block(consumer, "low on disk", "consumer")
+		s.block(s.connect(noHeartbeats), "the connection publishes too fast", "rate")
+		older := s.block(s.connect(noHeartbeats), "low on disk", "older")
+		newer := s.block(s.connect(noHeartbeats), "low on disk", "newer")
+		require.False(s, s.port.o.Budget.Admit("another user", func() bool { return false }))
+		require.Equal(s, []string{"basic.consume"}, s.happened())
+
+		defer fill(&s.port.o.Budget.Connections, 7).Close()
+		for _, blocked := range []*rawClient{older, newer} {
+			c := s.tuned(usual, "/")
+			blocked.wantClose(frame.ConnectionForced, "a new one needed its place")
+			next[*frame.ConnectionOpenOk](c, 0)
+		}
+		s.tuned(usual, "/").wantClose(frame.NotAllowed, "no memory for another connection")
+		require.Equal(s, 2, s.displaced("false"))
+	})
+}
