@@ -2,7 +2,8 @@
 // protocol on real processes with 256 MiB. It has only tests.
 //
 // In each cell, every node stays within its limit, a small neighbour is served unless stored messages
-// fill the node, and all goes on afterwards without a restart.
+// fill the node, and all goes on afterwards without a restart. Two rows have ordinary clients that resemble
+// harmful ones: workers that are busy for 20 s, and publishers that connect for one message during an alarm.
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
 //

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"strings"
@@ -56,27 +57,34 @@ func dial(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-// dialStalling returns a connection that stops reading within its first large message.
-func dialStalling(ctx context.Context, address string) (net.Conn, error) {
-	nc, err := dial(ctx, address)
-	if err != nil {
-		return nil, err
+// dialPausing makes connections that stop reading within their first large message, until resume is closed.
+func dialPausing(resume <-chan struct{}) dialer {
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		nc, err := dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		closed := make(chan struct{})
+		return &stallingConn{Conn: nc, left: 16 << 10, resume: resume, closed: closed, end: sync.OnceFunc(func() { close(closed) })}, nil
 	}
-	closed := make(chan struct{})
-	return &stallingConn{Conn: nc, left: 16 << 10, closed: closed, end: sync.OnceFunc(func() { close(closed) })}, nil
 }
 
 type stallingConn struct {
 	net.Conn
-	left   int
-	closed chan struct{}
-	end    func()
+	left           int
+	resume, closed <-chan struct{}
+	end            func()
 }
 
 func (c *stallingConn) Read(b []byte) (int, error) {
 	if c.left == 0 {
-		<-c.closed
-		return 0, net.ErrClosed
+		select {
+		case <-c.closed:
+			return 0, net.ErrClosed
+		case <-c.resume:
+			c.left = math.MaxInt
+			_ = c.SetReadDeadline(time.Time{}) // it has passed during the pause
+		}
 	}
 	n, err := c.Conn.Read(b[:min(len(b), c.left)])
 	c.left -= n

@@ -5,6 +5,7 @@ package overload
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,7 +19,9 @@ import (
 type overload struct {
 	name  string
 	load  func(*scene)
-	fills bool // stored messages may fill the node, which then refuses the neighbour too
+	fills bool   // stored messages may fill the node, which then refuses the neighbour too
+	alarm bool   // the node has a backlog, and a disk alarm that does not end
+	only  string // a part of the names of its cells; "": all
 }
 
 var overloads = []overload{
@@ -28,6 +31,8 @@ var overloads = []overload{
 	{name: "fanout", load: wideFanout},
 	{name: "idle", load: idleConnections},
 	{name: "letters", load: multiplyingLetters, fills: true},
+	{name: "busy", load: busyWorkers, only: "amqp"}, // the other clients read while they work
+	{name: "departed", load: departedPublishers, fills: true, alarm: true, only: "single"},
 }
 
 // cell is an overload through one protocol.
@@ -43,19 +48,21 @@ func table() (cells []cell) {
 	for _, via := range []string{"single", "follower"} {
 		for _, o := range overloads {
 			for _, p := range protocols {
-				cells = append(cells, cell{via, o, p})
+				if c := (cell{via, o, p}); strings.Contains(c.name(), o.only) {
+					cells = append(cells, c)
+				}
 			}
 		}
 	}
 	return cells
 }
 
-// The slice has each overload and each protocol at least once.
+// The slice has each protocol, and each overload but the slow "busy", at least once.
 func TestSliceOfOverloads(t *testing.T) {
 	binary, cells := nodestest.Binary(t), table()
 	for _, name := range []string{
 		"single/burst/amqp", "single/large/http", "single/stall/amqp", "follower/stall/native",
-		"single/fanout/sqs", "single/idle/amqp", "single/letters/native",
+		"single/fanout/sqs", "single/idle/amqp", "single/letters/native", "single/departed/amqp",
 	} {
 		c := cells[slices.IndexFunc(cells, func(c cell) bool { return c.name() == name })]
 		t.Run(name, func(t *testing.T) { c.run(t, binary) })
@@ -64,6 +71,9 @@ func TestSliceOfOverloads(t *testing.T) {
 
 func (c cell) run(t *testing.T, binary string) {
 	s := newScene(t, binary, c)
+	if c.overload.alarm {
+		s.raiseAlarm()
+	}
 	defer watchMemory(t, limitMiB, s.cluster.Nodes()...)()
 	func() {
 		defer s.dismissClients()
@@ -72,7 +82,9 @@ func (c cell) run(t *testing.T, binary string) {
 		}
 		c.overload.load(s)
 	}()
-	s.pass("afterwards", 2, 10, 500_000)
+	if !c.overload.alarm {
+		s.pass("afterwards", 2, 10, 500_000)
+	}
 }
 
 func burst(s *scene) { s.pass("burst", 8, 400, 100_000) }
@@ -85,7 +97,7 @@ func stalledReaders(s *scene) {
 	queues := s.fanout(stalled+1, nil)
 	s.broadcast(messages, 500_000)
 	s.each(stalled, func(i int) error {
-		l, err := s.connect(dialStalling)
+		l, err := s.connect(dialPausing(nil))
 		if err == nil {
 			s.background(func() error {
 				_ = l.consume(s.ctx, queues[i], func([]byte) {}) // the node may close it
