@@ -70,7 +70,7 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 
-test-overload: build ## six overloads through every protocol, on nodes with 256 MiB (10 min; Linux); CELLS=follower/stall/amqp
+test-overload: build ## eight overloads through the protocols, on nodes with 256 MiB (11 min; Linux); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 30m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
 build/released-%: # the program of a release
