@@ -152,10 +152,10 @@ func (p *Pool) victims(stalled []*Account) (list []*Account) {
 	}
 	// Pinned accounts that wait are not stalled, but may hold the whole pool until p.finishing has finished.
 	pinnedWait := slices.ContainsFunc(p.waiters, func(w *waiter) bool { return w.account.pinned > 0 })
-	tooMuch := held - p.Limit()/2
+	tooMuch, nearlyAll := held-p.Limit()/2, p.Limit()-p.Limit()/16
 	for _, a := range append(first, last...) {
-		due := a.Stalled() >= a.client.Patience || held > p.Limit()-p.Limit()/16
-		if tooMuch > 0 && due || a == p.finishing && pinnedWait {
+		due := a.client.Patience == nil || a.Stalled() >= a.client.Patience() || held > nearlyAll
+		if tooMuch > 0 && due || a == p.finishing && pinnedWait && (due || p.Used() > nearlyAll) {
 			list, held = append(list, a), held-a.held
 			delete(p.evictable, a)
 		}
@@ -165,15 +165,16 @@ func (p *Pool) victims(stalled []*Account) (list []*Account) {
 }
 
 // Client says how a pool gets the memory of a stalled account back. Its functions may be nil, and must not block.
+// Patience and Loses must not use the pool.
 type Client struct {
 	// Shed gives back the memory that the account can do without.
 	Shed func()
 	// Evict is called at most once. It must lead to Close, usually by closing the client's connection.
 	Evict func()
-	// Patience is how long the account must be stalled before Evict, if that is longer than StallTime. It does
+	// Patience returns how long the account must be stalled before Evict, if that is longer than StallTime. It does
 	// not apply while stalled accounts hold more than 15/16 of the pool, because small accounts would starve.
-	Patience time.Duration
-	// Loses reports whether Evict can lose messages. Such accounts are evicted last. It must not use the pool.
+	Patience func() time.Duration
+	// Loses reports whether Evict can lose messages. Such accounts are evicted last.
 	Loses func() bool
 }
 

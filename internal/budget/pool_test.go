@@ -94,7 +94,9 @@ func TestPatientAccountsAreEvictedLateAndThoseThatLoseMessagesLast(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool()
 		stall := func(bytes int, patience time.Duration, loses bool) (a *Account) {
-			a = p.OpenFor(Client{Evict: func() { a.Close() }, Patience: patience, Loses: func() bool { return loses }})
+			a = p.OpenFor(Client{
+				Evict: func() { a.Close() }, Patience: func() time.Duration { return patience }, Loses: func() bool { return loses },
+			})
 			a.Force(bytes)
 			a.Stall()
 			return a

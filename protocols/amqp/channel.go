@@ -67,6 +67,7 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		return ch.receiveWhileClosing(f)
 	case *frame.TxSelect:
 		ch.transacts = true
+		ch.conn.transacts.Store(true)
 	case *frame.BasicConsume, *frame.BasicGet:
 		ch.consumes.Store(true)
 	}

@@ -61,6 +61,8 @@ type connection struct {
 	reading  *openChannel  // of the last content frame, or nil; only the reader uses it
 	reserved int           // bytes of the frame that is being read; likewise
 
+	transacts atomic.Bool // a channel has asked for transactions
+
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
 	blocked atomic.Bool  // by the broker

@@ -19,9 +19,9 @@ const (
 // blockedAfter is how long a publish waits for memory before the client is told.
 const blockedAfter = time.Second
 
-// readPatience is how long a client may read nothing although others need its memory. Many libraries, such as
-// pika, do not read while the program works on a message.
-const readPatience = 30 * time.Second
+// busyPatience is how long a client may read nothing, or leave a transaction open, although others need its
+// memory. Many libraries, such as pika, neither read nor send while the program works on a message.
+const busyPatience = 30 * time.Second
 
 var (
 	errStalledReader = frame.Errorf(frame.ConnectionForced,
@@ -50,13 +50,22 @@ func (c *connection) openAccounts() error {
 	}
 	c.accounts = accounts{
 		idle: idle, heldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}),
-		publishes: channel.OpenAccounts(&b.Publishes, &b.LargeIn, budget.Client{Evict: func() { c.fail(errStalledWriter, 0) }}),
+		publishes: channel.OpenAccounts(&b.Publishes, &b.LargeIn, budget.Client{
+			Evict: func() { c.fail(errStalledWriter, 0) }, Patience: c.publishPatience,
+		}),
 		unwritten: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{
-			Shed: func() { c.out.shedBodies() }, Evict: c.evict, Patience: readPatience,
+			Shed: func() { c.out.shedBodies() }, Evict: c.evict, Patience: func() time.Duration { return busyPatience },
 			Loses: func() bool { return c.shared.SentWithoutAcks.Count() > 0 },
 		}),
 	}
 	return nil
+}
+
+func (c *connection) publishPatience() time.Duration {
+	if c.transacts.Load() {
+		return busyPatience
+	}
+	return 0 // no program works in the middle of a message
 }
 
 func (c *connection) evict() {

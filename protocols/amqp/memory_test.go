@@ -315,3 +315,20 @@ func TestAConnectionEndsIfItsShedMessageWasDeleted(t *testing.T) {
 		require.Equal(s, []string{"channel closed", "session closed"}, s.happened(), "its messages get no failure")
 	})
 }
+
+func TestAWorkerHasTimeToFinishItsTransaction(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		const uncommitted = 3 << 20
+		worker := s.connect(noHeartbeats)
+		worker.send(1, &frame.TxSelect{})
+		s.link.Inflow.Add(uncommitted, uncommitted)
+		require.Equal(s, []string{"tx.select"}, s.happened())
+		s.connect(noHeartbeats).write(message(1, "large", strings.Repeat("x", 1_000_000)))
+		s.connect(noHeartbeats).write(message(1, "small", "y"))
+		time.Sleep(29 * time.Second)
+		require.Equal(s, []string{"publish small y"}, s.happened())
+
+		worker.wantClose(frame.ConnectionForced, "does not finish")
+		require.Contains(s, s.happened(), "publish large xxxxxxxxxx")
+	})
+}
