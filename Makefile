@@ -100,7 +100,7 @@ test-upgrade: build $(OLD) $(THIRD) $(SECOND) $(FIRST) ## upgrade clusters of ea
 		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED="$$old" go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
 	done
 
-jepsen: build $(OLD) ## break real clusters in 26 ways, then with the workloads of features while time is left (10 min; root)
+jepsen: build $(OLD) ## break real clusters in 27 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen
 
 jepsen-long: build $(OLD) ## the same for an hour: other seeds, longer faults, every pair of them
