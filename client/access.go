@@ -101,8 +101,12 @@ func (c *Conn) changeAccess(ctx context.Context, startUsers bool, change func(*a
 			return Access{}, err
 		}
 		users, extras, hadPattern := a.Encode(), a.Extras.Encode(), a.UsesDefaultVhost()
+		wasOpen := a.onlyAnonymous()
 		if err := a.edit(cmp.Or(c.User(), access.AnonymousUser), change); err != nil {
 			return Access{}, err
+		}
+		if wasOpen && !a.onlyAnonymous() {
+			c.listUsedVhosts(ctx, &a.Extras)
 		}
 		m := transport.AccessDocument{Revision: revision}
 		if text := a.Encode(); startUsers && a.Revision == 0 || !bytes.Equal(users, text) {

@@ -163,3 +163,20 @@ func TestLeftoverGuestIsNoAdministratorBesideTheUsersOfAFile(t *testing.T) {
 		})
 	}
 }
+
+func TestClosingAClusterKeepsTheVhostsInUse(t *testing.T) {
+	t.Parallel()
+	c := setupConfig(t, "")
+	n := beginSetup(t, c).awaitReady()
+	conn, err := amqp.Dial("amqp://" + c.AMQP + "/%2Fshop")
+	require.NoError(t, err)
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("orders", true, false, false, false, nil)
+	require.NoError(t, errors.Join(err, conn.Close()))
+	n.end()
+
+	c.Founding = config.Founding{Login: "app", Password: access.NewSecret("s3cret"), UserAtAnyStart: true}
+	beginSetup(t, c).awaitReady()
+	require.NoError(t, logInToShop(c, "app:s3cret"))
+}

@@ -41,7 +41,7 @@ const PolicyField = "policy_definition"
 const (
 	maxBytes   = 255      // of the name of a virtual host
 	maxWord    = 64       // the bytes that stand for it in native names
-	root       = "vhost." // begins the native names of all virtual hosts but Default
+	Root       = "vhost." // begins the native names of all virtual hosts but Default
 	hashMark   = "--"
 	hashDigits = 16
 	maxStem    = api.MaxNameBytes - len(hashMark) - hashDigits
@@ -58,7 +58,7 @@ func Parse(s string) (Name, error) {
 // Of returns the virtual host to which a native name belongs. If its name was too long for its word, Of
 // returns the word, which maps all names in the same way.
 func Of(native string) Name {
-	if rest, ok := strings.CutPrefix(native, root); ok {
+	if rest, ok := strings.CutPrefix(native, Root); ok {
 		if word, _, ok := strings.Cut(rest, "."); ok && isWord(word) {
 			return ofWord(word)
 		}
@@ -106,7 +106,7 @@ func (v Name) Prefix() string {
 	if v == Default {
 		return ""
 	}
-	return root + v.word() + "."
+	return Root + v.word() + "."
 }
 
 // Clean removes CR and LF from a name, as RabbitMQ does.
@@ -122,7 +122,7 @@ func (v Name) Map(original string) string {
 		return ""
 	}
 	native := v.Prefix() + original
-	foreign := v == Default && strings.HasPrefix(original, root)
+	foreign := v == Default && strings.HasPrefix(original, Root)
 	if !foreign && isPlain(native) {
 		return native
 	}
@@ -133,7 +133,7 @@ func (v Name) Map(original string) string {
 		}
 	}
 	if foreign { // else the rights and the shard of another virtual host would apply
-		stem[len(root)-1] = '_'
+		stem[len(Root)-1] = '_'
 	}
 	return withHash(stem, v.word()+"\x00"+original)
 }

@@ -1,0 +1,40 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// versionVhosts is the first machine version that stores vhosts.
+const versionVhosts = 4
+
+func (a *Access) onlyAnonymous() bool {
+	return len(a.Users) == 1 && a.Users[0].Name == access.AnonymousUser
+}
+
+// listUsedVhosts adds the vhosts that have queues or exchanges to x. Every vhost exists while anonymous is
+// the only user, so the first other user would lock their programs out. A shard that does not answer must not
+// keep a cluster open, so errors are ignored.
+func (c *Conn) listUsedVhosts(ctx context.Context, x *access.Extras) {
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	defer cancel()
+	used := map[vhost.Name]bool{}
+	for q := range c.Queues(ctx, vhost.Root) {
+		used[vhost.Of(q.Name)] = true
+	}
+	for e := range c.Exchanges(ctx, vhost.Root) {
+		used[vhost.Of(e.Name)] = true
+	}
+	if delete(used, vhost.Default); len(used) == 0 || c.RequireMachineVersion(ctx, versionVhosts) != nil {
+		return
+	}
+	for v := range used {
+		listed := slices.ContainsFunc(x.Vhosts, func(other access.Vhost) bool { return v.Is(other.Name) })
+		if !listed && len(x.Vhosts) < access.MaxVhosts {
+			x.SetVhost(access.Vhost{Name: string(v)})
+		}
+	}
+}
