@@ -54,7 +54,7 @@ func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
 				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
 			}
 		}
-		warnings := n.settingWarnings(open)
+		warnings := n.settingWarnings(applied, open)
 		for _, w := range warnings {
 			if !slices.Contains(logged, w) {
 				n.log.Warn(w.Problem+": "+w.Remedy, "warning", w.Kind)

@@ -50,6 +50,7 @@ type setup struct {
 
 	firstUsers func() (firstUsers, error) // slow at its first call
 	ignored    string                     // the problem to report if the cluster is open; "" without a password setting
+	usersFile  string                     // the definitions if they have users, even if they are ignored
 
 	done   chan struct{} // closed after a success, or if there is nothing to do
 	failed chan error    // gets one value otherwise
@@ -76,7 +77,7 @@ func newSetup(c *config.Config, log *slog.Logger) (*setup, error) {
 			return nil, err
 		}
 	}
-	s.noteIgnored(cmp.Or(f.Mistake, unread, f.Unused))
+	s.noteIgnored(cmp.Or(f.Mistake, unread, s.unused()))
 	if _, err := os.Stat(s.appliedMark()); err != nil && s.path != "" && !mayFound && !s.fileAtAnyStart() {
 		log.Warn("RabbitMQ's definitions are ignored, because this node began without them: see ferry apply --dry-run", "file", s.path)
 		s.dropFile()

@@ -39,11 +39,19 @@ func (s *setup) usersAtAnyStart() bool {
 	return s.conf.Founding.UserAtAnyStart || s.file.HasUsers() && s.fileAtAnyStart()
 }
 
+// unused returns why a setting that limits access in RabbitMQ has no effect here, or nil.
+func (s *setup) unused() error {
+	if c := s.conf; !s.hasUsers() && s.file.DeniesGuest() && c.Secure == "" && c.OffLoopback() && !c.WithoutAuth {
+		return fmt.Errorf("%s: its only user guest is no administrator, and is not imported: set FERRY_USER and FERRY_PASSWORD, or remove the user", s.path)
+	}
+	return s.conf.Founding.Unused
+}
+
 // checkFirstStart returns why a cluster that the node founded would lack the users of its settings.
 func (s *setup) checkFirstStart() error {
 	switch f := s.conf.Founding; {
-	case f.Mistake != nil, f.Unused != nil && !s.hasUsers():
-		return fmt.Errorf("%w: %w", ErrFounding, cmp.Or(f.Mistake, f.Unused))
+	case f.Mistake != nil, s.unused() != nil && !s.hasUsers():
+		return fmt.Errorf("%w: %w", ErrFounding, cmp.Or(f.Mistake, s.unused()))
 	case s.hasUsers() && (f.Login != "" || len(s.conf.Join) == 0): // a cluster to join may need no user of the file
 		if _, err := s.firstUsers(); err != nil {
 			return s.failure(err)
@@ -62,6 +70,9 @@ func (s *setup) noteIgnored(mistake error) {
 	if s.hasUsers() {
 		s.ignored = open + cmp.Or(s.conf.Founding.Source, s.path) + " does not close a running cluster"
 	}
+	if s.file.HasUsers() {
+		s.usersFile = s.path
+	}
 }
 
 // closingRemedy returns the commands that close an open cluster. Commands in a container use its file of
@@ -69,10 +80,14 @@ func (s *setup) noteIgnored(mistake error) {
 func (s *setup) closingRemedy() string {
 	const user = "operator"
 	file := cmp.Or(s.conf.Dev.Credentials, filepath.Join(s.conf.Data, CredentialsFile))
-	return fmt.Sprintf("remove the setting, or close the cluster, which locks out clients without credentials: on this node run `%v`, `%v` and `%v`",
-		remedy.Ferry("user add", user).Flag("--admin").Flag("--out", file),
-		remedy.Ferry("user password", user).Flag("--login", cmp.Or(s.conf.Founding.Login, user)),
-		remedy.Ferry("user remove", access.AnonymousUser).Flag("--credentials", file))
+	steps := fmt.Sprintf("`%v`", remedy.Ferry("user add", user).Flag("--admin").Flag("--out", file))
+	if s.usersFile != "" {
+		steps += fmt.Sprintf(", `%v`", remedy.Ferry("apply", s.usersFile).Flag("--users"))
+	} else {
+		steps += fmt.Sprintf(", `%v`", remedy.Ferry("user password", user).Flag("--login", cmp.Or(s.conf.Founding.Login, user)))
+	}
+	return fmt.Sprintf("remove the setting, or close the cluster, which locks out clients without credentials: on this node run %s and `%v`",
+		steps, remedy.Ferry("user remove", access.AnonymousUser).Flag("--credentials", file))
 }
 
 // leftoverGuest reports whether the default user is guest:guest, and was no administrator in RabbitMQ,

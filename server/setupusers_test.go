@@ -96,6 +96,7 @@ func TestPasswordSettingDoesNotCloseARunningCluster(t *testing.T) {
 	beginSetup(t, old).awaitReady().end()
 	for text, f := range map[string]config.Founding{
 		"RABBITMQ_DEFAULT_PASS": defaultUser("app", "s3cret"),
+		"--users":               {Definitions: shopExport},
 		shopExport:              {Definitions: shopExport},
 		"missing.json":          {Definitions: filepath.Join(t.TempDir(), "missing.json")},
 		"unreadable":            {Mistake: errors.New("unreadable")},
@@ -132,6 +133,11 @@ func TestPasswordThatCannotBeUsedStopsTheFirstStart(t *testing.T) {
 		_, err := server.Supervise(c, slog.New(slog.DiscardHandler), "test")
 		require.ErrorIs(t, err, server.ErrFounding)
 	}
+
+	c = setupConfig(t, definitionsFile(t, `{"rabbit_version":"4.0.0","users":[{"name":"guest","password":"guest","tags":"management"}]}`))
+	c.AMQP = "192.0.2.1:5672" // the node stops before it listens
+	_, err := server.Supervise(c, slog.New(slog.DiscardHandler), "test")
+	require.ErrorContains(t, err, "guest is no administrator")
 }
 
 func TestLeftoverGuestIsNoAdministratorBesideTheUsersOfAFile(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 // they do not move leadership.
 const (
 	warningPassword  = "password_ignored"
+	warningRefused   = "passwords_refused"
 	warningAlone     = "bootstraps_alone"
 	warningExpiry    = "certificate_expires"
 	warningToken     = "token_expires"
@@ -25,7 +26,7 @@ const (
 )
 
 // settingWarnings returns the warnings about settings that do not suit the node's cluster. onRules logs them.
-func (n *node) settingWarnings(openToAll bool) (all []api.NodeWarning) {
+func (n *node) settingWarnings(rules *access.Rules, openToAll bool) (all []api.NodeWarning) {
 	add := func(kind, problem, remedy string) {
 		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
 	}
@@ -35,6 +36,10 @@ func (n *node) settingWarnings(openToAll bool) (all []api.NodeWarning) {
 	}
 	if openToAll && n.setup.ignored != "" {
 		add(warningPassword, n.setup.ignored, n.setup.closingRemedy())
+	}
+	if len(rules.Extras().Passwords) > 0 && n.conf.RefusesRemotePasswords() {
+		add(warningRefused, "users have passwords, but this node has no TLS, and refuses them from other machines",
+			"start it with --secure, or on a private network with --passwords-without-tls (FERRY_PASSWORDS_WITHOUT_TLS=true)")
 	}
 	if n.conf.BootstrapExpect == 1 && len(n.cluster.Peers().Nodes()) > 1 { // even with --join, it waits for no other node
 		add(warningAlone, "this node has --bootstrap-expect 1, so if its data is lost, it founds a second cluster beside the other nodes",
@@ -48,7 +53,7 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	add := func(kind, problem, remedy string) {
 		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
 	}
-	all = n.settingWarnings(n.broker.OpenToAll())
+	all = n.settingWarnings(n.broker.Rules(), n.broker.OpenToAll())
 	if problem, remedy := n.cluster.OutdatedMajority(); problem != "" {
 		add(health.WarningOutdated, problem, remedy)
 	}
@@ -95,7 +100,7 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while this node ne
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningRefused: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
 	values[health.WarningNearLimit], values[health.WarningOutdated] = 0, 0
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1

@@ -77,6 +77,12 @@ func (c *Config) OffLoopback() bool {
 	return false
 }
 
+// RefusesRemotePasswords reports whether other machines can reach --amqp, and cannot log in there with a password.
+func (c *Config) RefusesRemotePasswords() bool {
+	host, err := splitAddr(c.AMQP)
+	return err == nil && !loopback(host) && c.TLSCert == "" && !c.PasswordsWithoutTLS
+}
+
 // AcceptsAnyNode reports whether other machines can connect as nodes with neither a cluster key nor
 // a certificate.
 func (c *Config) AcceptsAnyNode() bool {

@@ -1,0 +1,18 @@
+package config_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/config"
+)
+
+func TestOnlyAReachableNodeWithoutTLSRefusesRemotePasswords(t *testing.T) {
+	require.True(t, (&config.Config{AMQP: "0.0.0.0:5672"}).RefusesRemotePasswords())
+	for _, c := range []config.Config{
+		{}, {AMQP: "127.0.0.1:5672"}, {AMQP: "0.0.0.0:5672", TLSCert: "node.pem"}, {AMQP: "0.0.0.0:5672", PasswordsWithoutTLS: true},
+	} {
+		require.False(t, c.RefusesRemotePasswords())
+	}
+}
