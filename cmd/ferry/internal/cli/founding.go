@@ -26,6 +26,7 @@ import (
 
 const (
 	rabbitConf        = "/etc/rabbitmq/rabbitmq.conf"
+	rabbitEnv         = "/etc/rabbitmq/rabbitmq-env.conf"
 	rabbitConfFolder  = "/etc/rabbitmq/conf.d"
 	rabbitDefinitions = "/etc/rabbitmq/definitions.json"
 
@@ -37,6 +38,7 @@ const (
 var (
 	confLine      = regexp.MustCompile(`^([\w.-]+)[ \t]*=[ \t]*(?:'([^']*)'|([^#]*))`)
 	confInclude   = regexp.MustCompile(`^include[ \t]+([^#\s]+)`)
+	envLine       = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?(?:RABBITMQ_)?(\w+)=["']?([^"'#\s]*)`)
 	confReference = regexp.MustCompile(`\$\([^)]+\)`)
 
 	definitionsKeys = []string{"load_definitions", "management.load_definitions", "definitions.local.path"}
@@ -86,9 +88,10 @@ func (r *foundingReader) read(definitions string, oneOfDev bool) config.Founding
 	var host, file foundValue
 	if r.root != "" {
 		r.readConfs()
-		login = cmp.Or(login, r.variable("RABBITMQ_DEFAULT_USER"), r.key("default_user"), r.variable("RABBITMQ_USERNAME"))
+		login = cmp.Or(login, r.variable("RABBITMQ_DEFAULT_USER"), r.key("default_user"))
 		password = cmp.Or(password, r.variable("RABBITMQ_DEFAULT_PASS"), r.key("default_pass"))
 		if password.source == "" { // Bitnami's
+			login = cmp.Or(login, r.variable("RABBITMQ_USERNAME"))
 			password, defaultLogin = r.variable("RABBITMQ_PASSWORD"), cmp.Or(r.env("RABBITMQ_USER"), "user")
 			password.anyStart = false
 		}
@@ -182,12 +185,12 @@ func (r *foundingReader) readConfs() {
 	}
 	r.readMatches(rabbitConf, "/etc/rabbitmq/rabbitmq.config", "/etc/rabbitmq/advanced.config")
 	for _, name := range []string{"RABBITMQ_CONFIG_FILE", "RABBITMQ_CONF_FILE", "RABBITMQ_ADVANCED_CONFIG_FILE"} {
-		if file := r.env(name); file != "" && !r.readMatches(file+".conf", file+".config") && !r.readMatches(file) {
+		if file := r.pathIn(name); file != "" && !r.readMatches(file+".conf", file+".config") && !r.readMatches(file) {
 			r.noteUnread(name, file+" is missing")
 		}
 	}
 	r.readMatches(rabbitConfFolder + "/*.conf")
-	if files := r.env("RABBITMQ_CONFIG_FILES"); files != "" {
+	if files := r.pathIn("RABBITMQ_CONFIG_FILES"); files != "" {
 		if info, err := os.Stat(path.Join(r.root, files)); err == nil && info.IsDir() {
 			r.readMatches(files + "/*.conf")
 		} else if !r.readMatches(files) {
@@ -200,6 +203,17 @@ func (r *foundingReader) readConfs() {
 	if name := "RABBITMQ_HASHED_PASSWORD"; r.env(name) != "" {
 		r.noteUnread(name, "a hash is not read")
 	}
+}
+
+// pathIn returns the value of a variable, or else that of its last line in rabbitmq-env.conf.
+func (r *foundingReader) pathIn(variable string) (path string) {
+	text, _, _ := r.readText(cmp.Or(r.env("RABBITMQ_CONF_ENV_FILE"), rabbitEnv)) // few services have it
+	for _, m := range envLine.FindAllStringSubmatch(text, -1) {
+		if "RABBITMQ_"+m[1] == variable {
+			path = m[2]
+		}
+	}
+	return cmp.Or(r.env(variable), path)
 }
 
 // readMatches reads the files that match the patterns, and reports whether there are any.

@@ -43,6 +43,7 @@ func TestContainerFindsItsPasswordInEverySource(t *testing.T) {
 			{"RABBITMQ_DEFAULT_USER_FILE": "/u", "/u": "shop\n", "RABBITMQ_DEFAULT_PASS_FILE": "/p", "/p": wide("s3cret\r\n")},
 			{"RABBITMQ_CONFIG_FILE": "/c/my.conf", "/c/my.conf": conf},
 			{"RABBITMQ_CONFIG_FILE": "/c/my", "/c/my.conf": conf},
+			{rabbitEnv: "NODENAME=a\nCONFIG_FILE=\"/c/my\"\n", "/c/my.conf": conf},
 			{"RABBITMQ_CONFIG_FILES": "/c", "/c/my.conf": conf},
 			{"/bitnami/rabbitmq/conf/custom.conf": conf},
 			{rabbitConf: "include more/*.conf", "/etc/rabbitmq/more/a.conf": conf},
@@ -57,6 +58,7 @@ func TestContainerFindsItsPasswordInEverySource(t *testing.T) {
 			require.Equal(t, closesVolume, f.UserAtAnyStart, s)
 		}
 	}
+	require.Equal(t, "guest", service{"RABBITMQ_DEFAULT_PASS": "s3cret", "RABBITMQ_USERNAME": "of-a-program"}.founding(t).Login)
 	require.Equal(t, "user", service{"RABBITMQ_PASSWORD": "s3cret"}.founding(t).Login)
 }
 
@@ -116,4 +118,14 @@ func TestServerTakesThePasswordOnlyForANewCluster(t *testing.T) {
 		require.Equal(t, c.withoutTLS, got.PasswordsWithoutTLS, c)
 		require.False(t, got.Founding.UserAtAnyStart)
 	}
+}
+
+func TestContainerNamesTheVariablesThatItIgnores(t *testing.T) {
+	env := service{containerVariable: "true", "FERRY_PASSWORD": "", "RABBITMQ_VHOSTS": "a b"}
+	var said strings.Builder
+	a := &app{Streams: Streams{Err: &said, Env: func(name string) (string, bool) { text, set := env[name]; return text, set }}}
+	a.warnOfIgnored()
+	require.Contains(t, said.String(), "FERRY_PASSWORD is empty")
+	require.Contains(t, said.String(), "RABBITMQ_VHOSTS")
+	require.NotContains(t, said.String(), "RABBITMQ_DEFAULT_PASS")
 }

@@ -29,9 +29,29 @@ var mountWarnings = []struct{ path, text string }{
 	{"/opt/elasticmq.conf", "it is not read: write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
 }
 
-func (a *app) warnOfMounts() {
+// variableWarnings says what FerryMQ does not take from a variable of Bitnami's image.
+var variableWarnings = []struct{ name, text string }{
+	{"RABBITMQ_CLUSTER_NODE_NAME", "it is not read, so this node gets neither queues nor users from that one: see docs/cluster.md"},
+	{"RABBITMQ_VHOSTS", "it is not read: list the vhosts in a file of definitions, and set FERRY_DEFINITIONS"},
+}
+
+// warnOfIgnored names the variables and mounts of a container that have less effect than a user expects.
+func (a *app) warnOfIgnored() {
+	if !a.inContainer() {
+		return
+	}
+	for _, name := range []string{"FERRY_PASSWORD", "RABBITMQ_DEFAULT_PASS", "RABBITMQ_PASSWORD"} {
+		if text, set := a.Env(name); set && text == "" {
+			a.say("Warning: %s is empty, and sets no password.", name)
+		}
+	}
+	for _, v := range variableWarnings {
+		if a.env(v.name, "") != "" {
+			a.say("Warning: %s: %s.", v.name, v.text)
+		}
+	}
 	for _, m := range mountWarnings {
-		if a.inContainer() && pathExists(m.path) {
+		if pathExists(m.path) {
 			a.say("Warning: %s: %s.", m.path, m.text)
 		}
 	}

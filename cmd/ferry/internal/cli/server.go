@@ -31,7 +31,7 @@ func (a *app) server() *cobra.Command {
 			_, err := fmt.Fprint(a.Out, settings.Print())
 			return err
 		}
-		a.warnOfMounts()
+		a.warnOfIgnored()
 		return server.Run(cmd.Context(), settings, server.NewLogger(settings, a.Err), buildVersion())
 	}
 	return c
