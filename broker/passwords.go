@@ -56,12 +56,18 @@ type passwordChecker struct {
 
 	mu    sync.Mutex
 	known map[access.Password]knownPassword
-	jobs  map[secretMAC]*hashJob
+	jobs  map[hashInput]*hashJob
 }
 
 type knownPassword struct {
 	mac   secretMAC
 	proof access.Secret
+}
+
+// hashInput has the whole stored password, because the result is remembered for that, and its scope can change.
+type hashInput struct {
+	stored access.Password
+	mac    secretMAC
 }
 
 // hashJob is shared by the logins that wait with the same name and password.
@@ -77,7 +83,7 @@ func newPasswordChecker(ctx context.Context, f *loginFailures, withoutTLS bool) 
 	return &passwordChecker{
 		failures: f, withoutTLS: withoutTLS, prove: access.Password.Prove,
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4)), stopped: ctx.Done(), stop: stop,
-		known: map[access.Password]knownPassword{}, jobs: map[secretMAC]*hashJob{},
+		known: map[access.Password]knownPassword{}, jobs: map[hashInput]*hashJob{},
 	}
 }
 
@@ -123,11 +129,12 @@ func (c *passwordChecker) verifyPassword(a loginAttempt, stored *access.Password
 	if decide(false) {
 		return p, wait, err
 	}
-	job := c.join(a.mac)
+	input := hashInput{*stored, a.mac}
+	job := c.join(input)
 	if job == nil {
 		return p, 0, transport.Errorf(api.CodeBusy, "the node checks too many passwords: try again")
 	}
-	defer c.leave(a.mac, job)
+	defer c.leave(input, job)
 	for _, slots := range []chan struct{}{job.lock, c.hashing} {
 		select {
 		case slots <- struct{}{}:
@@ -146,27 +153,27 @@ func (c *passwordChecker) verifyPassword(a loginAttempt, stored *access.Password
 }
 
 // join adds a login to the job for its password. It returns nil if there are too many jobs.
-func (c *passwordChecker) join(mac secretMAC) *hashJob {
+func (c *passwordChecker) join(input hashInput) *hashJob {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	job := c.jobs[mac]
+	job := c.jobs[input]
 	if job == nil {
 		if len(c.jobs) >= hashJobsMax {
 			return nil
 		}
 		job = &hashJob{lock: make(chan struct{}, 1)}
-		c.jobs[mac] = job
+		c.jobs[input] = job
 	}
 	job.logins++
 	return job
 }
 
 // leave undoes join.
-func (c *passwordChecker) leave(mac secretMAC, job *hashJob) {
+func (c *passwordChecker) leave(input hashInput, job *hashJob) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if job.logins--; job.logins == 0 {
-		delete(c.jobs, mac)
+		delete(c.jobs, input)
 	}
 }
 

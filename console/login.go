@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -114,6 +115,9 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		login, err = c.o.Users.LogIn(r, name, secret, time.Now().Add(loginLifetime))
 		// A password may have waited for its hash beyond the server's deadline.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(requestTimeout))
+	}
+	if refusal, ok := errors.AsType[*Refusal](err); ok && refusal.RetryAfter > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(int(refusal.RetryAfter/time.Second)+1))
 	}
 	if err != nil {
 		c.write(w, r, statusOf(err), loginView(back, "You are not logged in: "+shown(err.Error())))
