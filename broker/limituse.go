@@ -40,3 +40,6 @@ func (l *userLimits) note(all *limit.Uses, rules *access.Rules) {
 		}
 	}
 }
+
+// FreeConnections returns how many more connections Options.ConnectionsMax allows.
+func (b *Broker) FreeConnections() int { return max(0, b.o.ConnectionsMax-b.conns.count()) }

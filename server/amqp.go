@@ -75,3 +75,11 @@ func (n amqpNode) CountUnsent(messages int) {
 		b.CountUnsent(messages)
 	}
 }
+
+func (n amqpNode) FreeConnections() int {
+	b, err := n.broker()
+	if err != nil {
+		return 0
+	}
+	return b.FreeConnections()
+}

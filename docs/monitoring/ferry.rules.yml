@@ -90,6 +90,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} closes connections for lack of memory, pool: {{ $labels.pool }}"
 
+      - alert: FerryPublishersDisplaced
+        expr: sum by (job, instance) (increase(ferry_amqp_displaced_connections_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} closes blocked AMQP publishers, which lose their unconfirmed messages"
+
       - alert: FerryDiskFullSoon
         expr: |
           predict_linear(ferry_broker_disk_free_bytes[1h], 4 * 3600) < ferry_broker_disk_low_bytes

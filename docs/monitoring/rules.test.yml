@@ -367,6 +367,7 @@ tests:
       - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="near_limit"}', values: '1x9'}
       - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="outdated_majority"}', values: '1x9'}
       - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="shard_recovered"}', values: '1x9'}
+      - {series: 'ferry_amqp_displaced_connections_total{job="ferry",instance="n1",departed="true"}', values: '0 0 2x7'}
       - {series: 'ferry_budget_evictions_total{job="ferry",instance="n1",pool="deliveries"}', values: '0 0 2x7'}
       - {series: 'ferry_budget_evictions_total{job="ferry",instance="n1",pool="requests"}', values: '5x9'}
     alert_rule_test:
@@ -374,6 +375,10 @@ tests:
         alertname: FerryLimitNear
         exp_alerts:
           - {exp_labels: {job: ferry, severity: warning, instance: n1, limit: connection_memory}, exp_annotations: {summary: "n1 is at 90% of the limit connection_memory, at which it refuses clients"}}
+      - eval_time: 6m
+        alertname: FerryPublishersDisplaced
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, instance: n1}, exp_annotations: {summary: "n1 closes blocked AMQP publishers, which lose their unconfirmed messages"}}
       - eval_time: 6m
         alertname: FerryClientsClosed
         exp_alerts:

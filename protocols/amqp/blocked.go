@@ -55,7 +55,8 @@ func (s *blockedSet) refuses(user, name string) bool {
 
 // displace is a budget.Displacer. It first closes connections whose client has departed. They stay until then,
 // because the messages in their sockets are stored when the block ends. During an alarm it also closes waiting
-// clients without consumers. A client that is only slowed down by its rate keeps its connection.
+// clients: those with consumers last, but callers that wait for replies must not keep the workers out.
+// A client that is only slowed down by its rate keeps its connection.
 func (s *blockedSet) displace(user string, n int) (ended func() bool) {
 	all := s.oldestFirst()
 	var closed []*connection
@@ -73,6 +74,10 @@ func (s *blockedSet) displace(user string, n int) (ended func() bool) {
 	closeIf(true, func(c *connection) bool { return c.lost.Load() || hasDeparted(c.socket.Conn) })
 	if slices.ContainsFunc(all, func(c *connection) bool { return c.alarmed.Load() }) {
 		closeIf(false, func(c *connection) bool { return (c.alarmed.Load() || !c.blocked.Load()) && !c.channels.consumes() })
+		if closed == nil {
+			n = 1 // each may lose work
+			closeIf(false, func(c *connection) bool { return c.alarmed.Load() })
+		}
 	}
 	if closed == nil {
 		return nil
@@ -105,6 +110,7 @@ func (c *connection) displace(departed bool) {
 	c.out.send(0, nil, &frame.ConnectionClose{Code: errDisplaced.Code, Text: errDisplaced.Text})
 	c.out.close() // a close-ok would say that the publishes are stored
 	if !departed {
+		c.port.o.Node.CountUnsent(c.shared.SentWithoutAcks.Count())
 		ctx, cancel := context.WithTimeout(context.Background(), displaceGoodbye)
 		defer cancel()
 		c.out.awaitWritten(ctx.Done())

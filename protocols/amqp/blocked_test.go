@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
@@ -38,12 +39,33 @@ func TestOnlyPublishersThatWaitForAnAlarmAreDisplaced(t *testing.T) {
 		require.Equal(s, []string{"basic.consume"}, s.happened())
 
 		defer fill(&s.port.o.Budget.Connections, 7).Close()
-		for _, blocked := range []*rawClient{older, newer} {
+		for _, blocked := range []*rawClient{older, newer, consumer} {
 			c := s.tuned(usual, "/")
 			blocked.wantClose(frame.ConnectionForced, "a new one needed its place")
 			next[*frame.ConnectionOpenOk](c, 0)
 		}
 		s.tuned(usual, "/").wantClose(frame.NotAllowed, "no memory for another connection")
-		require.Equal(s, 2, s.displaced("false"))
+		require.Equal(s, 3, s.displaced("false"))
+	})
+}
+
+func TestSilentSocketsAreClosedBeforeBlockedPublishers(t *testing.T) {
+	withScene(t, 2, func(s *scene) {
+		s.block(s.connect(noHeartbeats), "low on disk", "waits")
+		for range 3 {
+			s.dial()
+			time.Sleep(2 * slowLogin)
+		}
+		require.Zero(s, s.displaced("false"))
+	})
+}
+
+func TestTheLimitOfConnectionsIncludesThatOfTheBroker(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		s.connect(usual)
+		var m dto.Metric
+		all := s.port.Metrics()
+		require.NoError(s, all[len(all)-1].(prometheus.Metric).Write(&m))
+		require.EqualValues(s, 1+s.FreeConnections(), m.GetGauge().GetValue())
 	})
 }

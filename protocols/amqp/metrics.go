@@ -15,7 +15,7 @@ type metrics struct {
 	all                        []prometheus.Collector
 }
 
-func newMetrics(ss *sockets) *metrics {
+func newMetrics(ss *sockets, node Node) *metrics {
 	opts := func(name, help string) prometheus.GaugeOpts {
 		return prometheus.GaugeOpts{Name: "ferry_amqp_" + name, Help: help}
 	}
@@ -37,7 +37,7 @@ func newMetrics(ss *sockets) *metrics {
 		m.channels, m.blocked, m.stalled, m.errors, m.displaced,
 		prometheus.NewGaugeFunc(opts("connections", "Open connections on --amqp."), func() float64 { return float64(ss.count()) }),
 		prometheus.NewGaugeFunc(opts("connections_limit", "Limit of the connections on --amqp: the lowest by --connections, open files and free memory."), func() float64 {
-			return float64(min(ss.most, ss.count()+ss.memory.Admits(connectionBytes)))
+			return float64(min(ss.most, ss.count()+min(node.FreeConnections(), ss.memory.Admits(connectionBytes))))
 		}),
 	}
 	return m

@@ -32,6 +32,8 @@ type Node interface {
 	Dial(p access.Principal, remote string) (net.Conn, error)
 	// LeasedBody returns the body of a leased message, or nil if the message is gone. An error may pass.
 	LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error)
+	// FreeConnections returns how many more connections the broker accepts.
+	FreeConnections() int
 	// CountUnsent counts messages without acks that may be lost.
 	CountUnsent(messages int)
 }
@@ -71,7 +73,7 @@ func Open(l net.Listener, o Options) *Port { return open(l, o, connectBroker) }
 
 func open(l net.Listener, o Options, connect connector) *Port {
 	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections, memory: &o.Budget.Connections}, connect: connect}
-	p.metrics = newMetrics(p.sockets)
+	p.metrics = newMetrics(p.sockets, o.Node)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	o.Budget.SetDisplacer(p.blocked.displace)
 	p.running.Go(p.accept)
@@ -97,8 +99,12 @@ func (p *Port) accept() {
 			time.Sleep(acceptPause)
 			continue
 		}
-		p.o.Budget.Admit("", func() bool { return p.sockets.count() < p.o.Connections }) // only this goroutine adds sockets
-		if s := p.sockets.admit(p.stopping, nc); s != nil {
+		var s *socket
+		p.o.Budget.Admit("", func() bool { // sockets without a login are closed before blocked publishers
+			s = p.sockets.admit(p.stopping, nc)
+			return s != nil || p.stopping.Err() != nil
+		})
+		if s != nil {
 			p.running.Go(func() { p.serve(s) })
 		} else {
 			p.logRefusal(nc.RemoteAddr().String(), "the port has reached its limit of connections: see --connections")

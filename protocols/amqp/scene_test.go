@@ -124,6 +124,8 @@ func (s *scene) LeasedBody(context.Context, api.MessageID, int) (body []byte, er
 	return body, err
 }
 
+func (s *scene) FreeConnections() int { return 3 }
+
 func (s *scene) CountUnsent(messages int) { s.set(func() { s.unsent += messages }) }
 
 func (s *scene) set(change func()) {
