@@ -51,9 +51,9 @@ type Options struct {
 	// Audit gets the lines of the audit log, at level info. By default there are none.
 	Audit *slog.Logger
 
-	// ExpectUsers is set if the cluster may have users although this node's state has none yet.
+	// ExpectUsers may be nil. It reports whether the cluster may have users although this node's state has none yet.
 	// The node then lets in only the built-in administrator until it has caught up with a leader.
-	ExpectUsers bool
+	ExpectUsers func() bool
 
 	// Paused reports whether this node's replica of a group takes no entries for now, although it has a
 	// leader. The node then asks other nodes instead of reading that replica. It must return at once.

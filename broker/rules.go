@@ -163,7 +163,7 @@ func (n *nodeRules) hasUsers() bool { return n.applied.Load().HasUsers() || n.ne
 func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
 	confirmed := n.isConfirmed() // first, because it is set last
 	a := n.followCatalog()
-	signs := a.HasUsers() || n.o.ExpectUsers || credentials
+	signs := a.HasUsers() || credentials || !confirmed && n.o.ExpectUsers != nil && n.o.ExpectUsers()
 	if !confirmed && !signs {
 		signs = hasLayout(n.o) && n.shards.hasLeader() || !hasLayout(n.o) && len(n.shards.all()) > 1
 	}

@@ -147,7 +147,9 @@ func TestStartedNodeLetsInOnlyAdminUntilItHasTheCurrentUsers(t *testing.T) {
 		plain, _ := s.follower(newFakeGroup(t))
 		require.Equal(t, access.AnonymousUser, connectTo(t, plain).hello().Principal, "no sign of users")
 
-		b, link := s.follower(replica, func(o *Options) { o.ExpectUsers = true })
+		var expected atomic.Bool // a node learns only with the ID of its cluster that it has a password
+		b, link := s.follower(replica, func(o *Options) { o.ExpectUsers = expected.Load })
+		expected.Store(true)
 		for _, next := range []func(){link, func() { s.applyUsers(replica) }} {
 			_, err := b.Authenticate(Credentials{}, DoorTCP, "")
 			require.ErrorIs(t, err, api.CodeNoLeader)

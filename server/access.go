@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -26,6 +27,12 @@ func hasUsersMark(c *config.Config) bool {
 
 // expectsUsers reports whether the node must catch up with a leader before it lets clients in.
 func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMark(c) }
+
+// expectsUsers returns the function for broker.Options.ExpectUsers.
+func (n *node) expectsUsers() func() bool {
+	atStart := expectsUsers(n.conf)
+	return func() bool { return atStart || cluster.FoundedWithPassword(n.cluster.ClusterID()) }
+}
 
 // openWarning returns the texts of the warning access.WarningOpen, or "" if the node does not have it.
 func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {

@@ -239,7 +239,7 @@ func (n *node) openBroker() error {
 		Logger:           n.log,
 		Refusals:         n.refusals,
 		Audit:            audit,
-		ExpectUsers:      expectsUsers(n.conf),
+		ExpectUsers:      n.expectsUsers(),
 		Paused:           n.cluster.Paused,
 		OnRules:          n.onRules(),
 		SQSKey:           n.security.currentSQSKey,
