@@ -93,7 +93,7 @@ func (t *target) explain(err error) error {
 func (t *target) withAdvice(err error) error {
 	refused := errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrHandshake)
 	switch {
-	case errors.Is(err, client.ErrNoLeader) && !refused: // a node has answered, and the cluster is the cause
+	case (errors.Is(err, client.ErrNoLeader) || errors.Is(err, client.ErrLimit)) && !refused: // a node has answered, and the cluster is the cause
 		return err
 	case errors.Is(err, client.ErrCredentials) && !t.hasValidCredentials():
 		return fmt.Errorf("%w%s", err, t.credentialsAdvice())
