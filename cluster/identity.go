@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -265,8 +266,8 @@ type identity struct {
 	meta    Meta
 	changed chan struct{} // capacity 1: wakes the roster
 
-	mu      sync.Mutex
-	current Identity // its map and its slice are replaced, never changed
+	saving  chans.Mutex
+	current atomic.Pointer[Identity] // its map and its slice are replaced, never changed
 }
 
 // openIdentity loads the identity or creates a new one. If the node must be
@@ -277,7 +278,8 @@ func openIdentity(o NodeOptions) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load the node's identity: %w", err)
 	}
-	x := &identity{meta: o.Meta, changed: make(chan struct{}, 1), current: id}
+	x := &identity{meta: o.Meta, changed: make(chan struct{}, 1), saving: chans.NewMutex()}
+	x.current.Store(&id)
 	switch {
 	case !ok:
 		return x, x.update(func(id *Identity) {
@@ -338,32 +340,28 @@ func (x *identity) wipeReplica(group uint32, wipe func(group uint32) error) erro
 // lastOf returns the last n elements, or all if there are fewer.
 func lastOf[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
-func (x *identity) get() Identity {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.current
-}
+func (x *identity) get() Identity { return *x.current.Load() }
 
-// update saves the change that f makes, and then shows it to readers. f may write to Replicas. The lock
-// is held while saving, because no goroutine may see an identity that is not durable. Changes
-// are rare.
+// update saves the change that f makes, and then shows it to readers. f may write to Replicas. Readers
+// do not wait for the disk, or a slow one would make the node look silent.
 func (x *identity) update(f func(*Identity)) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	next := x.current
+	x.saving.Lock()
+	defer x.saving.Unlock()
+	old := x.get()
+	next := old
 	next.Replicas = make(map[uint32]ReplicaIdentity)
-	maps.Copy(next.Replicas, x.current.Replicas)
+	maps.Copy(next.Replicas, old.Replicas)
 	f(&next)
 	if len(next.Replicas) == 0 {
 		next.Replicas = nil
 	}
-	if reflect.DeepEqual(next, x.current) {
+	if reflect.DeepEqual(next, old) {
 		return nil
 	}
 	if err := x.meta.Save(next); err != nil {
 		return fmt.Errorf("save the node's identity: %w", err)
 	}
-	x.current = next
+	x.current.Store(&next)
 	chans.Signal(x.changed)
 	return nil
 }

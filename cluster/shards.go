@@ -163,6 +163,9 @@ func (p shardParts) onReport(_ context.Context, _ string, q controller.ShardRequ
 		own := id.Replica(q.Group)
 		report.ServerID, report.Generation = own.ServerID, own.Generation
 	}
+	for _, r := range n.replicas.all() {
+		report.ElectionMs = max(report.ElectionMs, uint32(r.electionTime().Milliseconds()))
+	}
 	held := n.replicas.holding(q.Group)
 	report.Busy, report.Best, report.Notes = held.busy, held.source, held.notes
 	if r, err := n.findReplica(q.Group); err == nil {

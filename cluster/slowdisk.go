@@ -66,7 +66,7 @@ func (g *Group) answerWhileWriting(request any) any {
 	case *raft.AppendEntriesRequest:
 		// The leader would step down. The answer says only that this server has no higher term, and
 		// raft raises the term before it votes in it.
-		if raftio.IsHeartbeat(q) && q.Term == term && g.entries.Writing() {
+		if raftio.IsHeartbeat(q) && q.Term == term && (g.entries.Writing() || g.stable.Voting()) {
 			return &raft.AppendEntriesResponse{RPCHeader: header, Term: term, Success: true}
 		}
 	case *raft.RequestPreVoteRequest:

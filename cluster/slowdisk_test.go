@@ -12,11 +12,14 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // slowDisk is a log and a stable store that flush as often as those of package store.
 type slowDisk struct {
-	*raft.InmemStore
+	raft.LogStore
+	raft.StableStore
 	flush  *atomic.Int64 // nanoseconds
 	stable chans.Mutex
 }
@@ -29,7 +32,7 @@ func (d slowDisk) flushStable(times int64) {
 
 func (d slowDisk) StoreLogs(entries []*raft.Log) error {
 	time.Sleep(time.Duration(d.flush.Load()))
-	return d.InmemStore.StoreLogs(entries)
+	return d.LogStore.StoreLogs(entries)
 }
 
 func (d slowDisk) Set(key, value []byte) error {
@@ -37,14 +40,30 @@ func (d slowDisk) Set(key, value []byte) error {
 		time.Sleep(time.Duration(d.flush.Load())) // the watermark
 	}
 	d.flushStable(2)
-	return d.InmemStore.Set(key, value)
+	return d.StableStore.Set(key, value)
 }
 
 func (d slowDisk) SetUint64(key []byte, value uint64) error {
 	if old, _ := d.GetUint64(key); old != value && string(key) != raftio.KeyVoteTerm {
 		d.flushStable(2)
 	}
-	return d.InmemStore.SetUint64(key, value)
+	return d.StableStore.SetUint64(key, value)
+}
+
+// slowMeta flushes a file and its folder.
+type slowMeta struct {
+	Meta
+	flush *atomic.Int64
+}
+
+func (m slowMeta) Save(id Identity) error {
+	time.Sleep(2 * time.Duration(m.flush.Load()))
+	return m.Meta.Save(id)
+}
+
+func (m slowMeta) SaveCatalog(text []byte) error {
+	time.Sleep(2 * time.Duration(m.flush.Load()))
+	return m.Meta.SaveCatalog(text)
 }
 
 // slowDiskSim has the nodes a, b and c.
@@ -59,10 +78,12 @@ func newSlowDiskSim(t *testing.T) *slowDiskSim {
 	tweak := s.tweak
 	s.tweak = func(name string, o *NodeOptions) {
 		tweak(name, o)
-		o.OpenStores = func(StoreRequest, func(error)) (GroupStores, error) {
-			stores, disk := s.hosts[name].mainStores(), slowDisk{s.hosts[name].log, s.flush[name], chans.NewMutex()}
+		o.Meta = slowMeta{o.Meta, s.flush[name]}
+		o.OpenStores = func(q StoreRequest, fail func(error)) (GroupStores, error) {
+			stores, err := s.hosts[name].openStores(q, fail)
+			disk := slowDisk{stores.Log, stores.Stable, s.flush[name], chans.NewMutex()}
 			stores.Log, stores.Stable = disk, disk
-			return GroupStores{Stores: stores}, nil
+			return stores, err
 		}
 	}
 	return s
@@ -106,6 +127,27 @@ func TestSlowDisksFormAClusterAndReplaceItsLeaderInOneElection(t *testing.T) {
 				next := s.replace(old)
 				require.Equal(t, term+1, s.term(next))
 				s.work(next)
+			})
+		})
+	}
+}
+
+func TestShardOnSlowDisksOpensInItsFirstGenerationAndRecovers(t *testing.T) {
+	for _, millis := range []time.Duration{500, 1200} {
+		t.Run(fmt.Sprint(millis*time.Millisecond), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSlowDiskSim(t)
+				defer s.close()
+				s.setFlush(millis * time.Millisecond)
+				s.work(s.formed("a", "b", "c"))
+				s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "fast", Durability: api.DurabilityMemory})
+				s.settle()
+				first := s.generation(1)
+				require.Equal(t, s.layout().Shard(1).Created, first)
+
+				s.crash(s.hosts["b"], s.hosts["c"])
+				s.startAll(s.hosts["b"], s.hosts["c"])
+				s.awaitRecovery(5*time.Minute, 1, first)
 			})
 		})
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	// founderWait is how long a generation that is not open may lack both a leader and a busy
-	// founder. Then another one begins.
+	// founder. Then another one begins. Slow disks add to it, and to electionMax.
 	founderWait = 4 * time.Second
 	// lastVoterWait is how long a generation with a majority waits for its other nodes before it
 	// opens. Until they vote, it would not survive the loss of one disk.
@@ -119,7 +119,7 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 	case slices.ContainsFunc(v.reports, func(r Report) bool { return r.Folder == s.Founder && r.Busy }):
 		w.since = time.Now()
 		return nil
-	case time.Since(w.since) < founderWait:
+	case time.Since(w.since) < founderWait+v.slowElections():
 		return nil
 	}
 	return c.beginNext(ctx, l, s, v, w)
@@ -146,7 +146,7 @@ func hasCrashed(s *layout.Shard, v survey, leaderless time.Duration) bool {
 			left++
 		}
 	}
-	if len(v.silent) == 0 && (len(voters) == 0 || left < len(voters) && leaderless >= electionMax) {
+	if len(v.silent) == 0 && (len(voters) == 0 || left < len(voters) && leaderless >= electionMax+2*v.slowElections()) {
 		return true
 	}
 	return len(voters) > 0 && left <= len(voters)/2

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -53,6 +54,8 @@ type Report struct {
 	Numbers    uint64   // the highest index or token in its state
 	Best       Position // of that replica or of the source, whichever is newer
 	Notes      []string `body:"required"` // what the last founding has dropped
+
+	ElectionMs uint32 // how long an election takes on the node's disk
 }
 
 // Position is the end of a replica's log. The zero value means that there is no data.
@@ -102,6 +105,14 @@ func (v survey) of(node string) *Report {
 		return &v.reports[i]
 	}
 	return nil
+}
+
+// slowElections returns the time that two elections take on the slowest disk.
+func (v survey) slowElections() (longest time.Duration) {
+	for _, r := range v.reports {
+		longest = max(longest, 2*time.Duration(r.ElectionMs)*time.Millisecond)
+	}
+	return longest
 }
 
 // best returns the report with the newest data, or the zero value if there is none.
