@@ -139,7 +139,37 @@ func (r walReader) ReadAt(p []byte, off int64) (int, error) {
 type walFile struct {
 	walReader
 	zeros      zerosAhead
-	cachedFrom int64 // earlier parts were removed from the page cache
+	cachedFrom int64      // earlier parts were removed from the page cache
+	heads      headReader // used while the log is opened
+}
+
+func (f *walFile) ReadAt(p []byte, off int64) (int, error) {
+	if f.fs.opened.Load() {
+		return f.walReader.ReadAt(p, off)
+	}
+	return f.heads.readAt(f.walReader, p, off)
+}
+
+// headReader reads ahead while raft-wal scans the last segment. The scan reads each frame's head by
+// itself, which took seconds for a segment of small entries. It writes nothing meanwhile, and begins
+// with a read of another size.
+type headReader struct {
+	buffer   [frameReadSize]byte
+	from, to int64 // the part of the file in the buffer
+}
+
+func (h *headReader) readAt(f io.ReaderAt, p []byte, off int64) (int, error) {
+	if len(p) != frameHead {
+		h.to = h.from
+		return f.ReadAt(p, off)
+	}
+	if off < h.from || off+frameHead > h.to {
+		n, _ := f.ReadAt(h.buffer[:], off) // an error counts only for the head itself
+		if h.from, h.to = off, off+int64(n); n < frameHead {
+			return f.ReadAt(p, off)
+		}
+	}
+	return copy(p, h.buffer[off-h.from:]), nil
 }
 
 func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
