@@ -15,6 +15,7 @@ import (
 // The door learns that a worker is busy only when its socket takes no more, in the middle of a message. AMQP
 // cannot take that message back. But it is leased until it is written, also without acks, so the cluster has
 // its body. When others need the memory, the writer sheds the body, and loads it again once the client reads.
+// Messages that have not reached the writer are shed by package basic, which gives them back to the cluster.
 
 const (
 	// partBytes is the size of the writes of a shared body, and so what a busy worker holds after shedding.
