@@ -228,7 +228,7 @@ func (g *Group) logPosition(leader string) (FailoverRequest, bool) {
 // electionRequest returns the request to the other voters. It returns false while this
 // replica waits for another server's election.
 func (r *replica) electionRequest(leader string) (FailoverRequest, bool) {
-	if r.failover.waiting(time.Now()) {
+	if r.failover.waiting(time.Now()) || r.stable.Voting() {
 		return FailoverRequest{}, false
 	}
 	return r.logPosition(leader)

@@ -14,8 +14,8 @@ import (
 
 const (
 	// electionWrites is the length of an election in writes of the stable store. First the candidate and
-	// then a voter store the term, the watermark and the vote.
-	electionWrites = 6
+	// then a voter store the term, the watermark and the vote. Each may also wait for other writes.
+	electionWrites = 8
 
 	// electionTimeoutMax is enough for the slowest vote whose request does not time out.
 	electionTimeoutMax = 2 * raftio.IOTimeout
