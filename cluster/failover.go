@@ -217,18 +217,18 @@ func (g *Group) hasNoOtherLeader(leader string, term uint64) bool {
 }
 
 // logPosition returns the last term and index of this replica's log, as a
-// FailoverRequest.
+// FailoverRequest. It returns false during a write: the log still grows, or an election is under way.
 func (g *Group) logPosition(leader string) (FailoverRequest, bool) {
 	s, err := g.stats()
 	return FailoverRequest{
 		Group: g.opts.ID, Leader: leader, ServerID: g.opts.ServerID, LastTerm: s.LastTerm, LastIndex: s.LastIndex,
-	}, err == nil
+	}, err == nil && !g.writing()
 }
 
 // electionRequest returns the request to the other voters. It returns false while this
 // replica waits for another server's election.
 func (r *replica) electionRequest(leader string) (FailoverRequest, bool) {
-	if r.failover.waiting(time.Now()) || r.stable.Voting() {
+	if r.failover.waiting(time.Now()) {
 		return FailoverRequest{}, false
 	}
 	return r.logPosition(leader)

@@ -57,6 +57,9 @@ func (g *Group) adaptElectionTimeout(b *electionBackoff) {
 	}
 }
 
+// writing reports whether this replica is storing entries, a term or a vote.
+func (g *Group) writing() bool { return g.entries.Writing() || g.stable.Voting() }
+
 // answerWhileWriting returns the answer to a request that must not wait for a write of raft's main loop,
 // or nil. Such a request never reaches raft.
 func (g *Group) answerWhileWriting(request any) any {
@@ -66,7 +69,7 @@ func (g *Group) answerWhileWriting(request any) any {
 	case *raft.AppendEntriesRequest:
 		// The leader would step down. The answer says only that this server has no higher term, and
 		// raft raises the term before it votes in it.
-		if raftio.IsHeartbeat(q) && q.Term == term && (g.entries.Writing() || g.stable.Voting()) {
+		if raftio.IsHeartbeat(q) && q.Term == term && g.writing() {
 			return &raft.AppendEntriesResponse{RPCHeader: header, Term: term, Success: true}
 		}
 	case *raft.RequestPreVoteRequest:

@@ -132,6 +132,19 @@ func TestSlowDisksFormAClusterAndReplaceItsLeaderInOneElection(t *testing.T) {
 	}
 }
 
+func TestDisksThatHaveJustBecomeSlowSplitNoVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlowDiskSim(t)
+		defer s.close()
+		old := s.formed("a", "b", "c")
+		s.work(old)
+		time.Sleep(2 * historyEvery)
+		s.setFlush(123 * time.Millisecond) // on the fake clock, no write ends at the instant of a request
+		term := s.term(old)
+		require.Equal(t, term+1, s.term(s.replace(old)))
+	})
+}
+
 func TestShardOnSlowDisksOpensInItsFirstGenerationAndRecovers(t *testing.T) {
 	for _, millis := range []time.Duration{500, 1200} {
 		t.Run(fmt.Sprint(millis*time.Millisecond), func(t *testing.T) {
