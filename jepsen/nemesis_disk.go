@@ -157,8 +157,10 @@ func slowFsync(ctx context.Context, a *arena) error {
 	return nil
 }
 
-// slowElection bounds an election on slow disks.
-const slowElection = 30 * time.Second
+const (
+	slowElection  = 30 * time.Second // bounds an election on slow disks
+	slowDisksRest = 5 * time.Second  // at full speed, so that the workloads reach their floors
+)
 
 // slowDisks slows down the fsyncs of all nodes, so that an election takes many times raftTimeout, and
 // kills the leader. The others must elect a leader while their disks are still slow.
@@ -181,6 +183,7 @@ func slowDisks(ctx context.Context, a *arena) error {
 			err = a.up(m)
 		}
 		killed.end(history.Bite{What: "processes killed", Count: 1})
+		a.wait(a.ctx, slowDisksRest)
 		return err
 	})
 }
