@@ -19,9 +19,9 @@ func (b *Broker) NoteLimits(all *limit.Uses) {
 		if !rep.leads() {
 			continue
 		}
-		rep.group.View(func(s *fsm.View) { s.NoteLimits(all) })
+		rep.group.View(func(s fsm.View) { s.NoteLimits(all) })
 		for next := uint64(1); next != 0; {
-			rep.group.View(func(s *fsm.View) { next = s.NoteQueueLimits(all, next, queuesAtOnce) })
+			rep.group.View(func(s fsm.View) { next = s.NoteQueueLimits(all, next, queuesAtOnce) })
 		}
 	}
 }

@@ -268,8 +268,8 @@ func (t *attempt) assemble(ctx context.Context) (io.Reader, int64, error) {
 // emptyMain returns a section of main with only the layout and the users of this node.
 func (t *attempt) emptyMain() (io.Reader, int64, error) {
 	state := fsm.New(mainGroup)
-	fsm.ReplaceLayout(state, t.catalog.Layout)
-	fsm.ReplaceAccess(state, t.catalog.Access)
+	state.ReplaceLayout(t.catalog.Layout)
+	state.ReplaceAccess(t.catalog.Access)
 	h := t.header
 	h.CreatedMs = t.summary.CreatedMs
 	return backup.EncodeState(h, state)

@@ -37,7 +37,7 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 		err = k.foundFromSource(ctx, now)
 	} else if damagedMain := k.group == mainGroup && k.held.Load().damage != nil; !s.NeedsSource && !damagedMain {
 		empty := &StoppedReplica{State: fsm.New(k.group)}
-		if _, err = fsm.StartGeneration(empty.State, now, 0, time.Now().UnixMilli()); err == nil {
+		if _, err = empty.State.StartGeneration(now, 0, time.Now().UnixMilli()); err == nil {
 			err = k.writeGeneration(empty, nil)
 		}
 	}
@@ -67,7 +67,7 @@ func (k *keeper) foundFromSource(ctx context.Context, now fsm.Catalog) error {
 		if err != nil {
 			return err
 		}
-		dropped, err := fsm.StartGeneration(source.State, now, source.LastIndex, time.Now().UnixMilli())
+		dropped, err := source.State.StartGeneration(now, source.LastIndex, time.Now().UnixMilli())
 		if err == nil {
 			written = k.writeGeneration(source, dropped)
 		}

@@ -59,7 +59,7 @@ func withHalfSent(t *testing.T, ownSnapshot bool, test func(h halfSent)) {
 		require.NoError(t, err)
 
 		h.f.fsm.mu.Lock()
-		old := weak.Make(h.f.fsm.state)
+		old := weak.Make(h.f.fsm.state.Bodies()) // points into the state
 		h.f.fsm.mu.Unlock()
 		_, sender := raft.NewInmemTransport("sender")
 		sender.Connect(h.f.trans.LocalAddr(), h.f.trans)

@@ -16,7 +16,7 @@ import (
 )
 
 func newUsersDriver(t *testing.T) *driver {
-	d := &driver{t: t, s: New(1)}
+	d := &driver{t: t, s: newState(1)}
 	if recordDriver != nil {
 		recordDriver(d)
 	}
@@ -42,7 +42,7 @@ func (d *driver) code(c command.Command) api.Code { return d.do(c).Results[0].Co
 
 func TestUsersChangeOnlyFromTheRevisionThatWasRead(t *testing.T) {
 	first := &command.AccessSet{Document: access.OpenDocument().Encode()}
-	require.Equal(t, api.CodeUnsupported, (&driver{t: t, s: New(1)}).code(first))
+	require.Equal(t, api.CodeUnsupported, (&driver{t: t, s: newState(1)}).code(first))
 	d := newUsersDriver(t)
 	d.ok(first)
 	require.EqualValues(t, 1, d.ok(first).Results[0].Value, "a repetition")
@@ -114,7 +114,7 @@ func TestSessionsAndSubscriptionsFollowRandomChangesOfRights(t *testing.T) {
 			var b bytes.Buffer
 			_, err := d.s.Snapshot().WriteTo(&b)
 			require.NoError(t, err)
-			restored, err := Restore(&b, nil)
+			restored, err := restoreState(&b, nil)
 			require.NoError(t, err)
 			require.Equal(t, d.s.Hash(), restored.Hash())
 			d.s = restored

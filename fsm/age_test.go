@@ -76,9 +76,9 @@ func TestMinimumAgeHoldsInACopy(t *testing.T) {
 		d.publish("q", 1000)
 	}
 	d.ok(&command.QueueOptions{OpHeader: d.op(), Queue: "q", Change: api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 3 * day}}}})
-	require.NoError(t, StartNewCluster(d.s, 0, made+2*day))
-	require.NoError(t, CountAge(d.s, made+2*day))
+	require.NoError(t, d.s.StartNewCluster(0, made+2*day))
+	require.NoError(t, d.s.CountAge(made+2*day))
 	require.EqualValues(t, 5000, d.queue("q").Ready)
-	require.NoError(t, CountAge(d.s, made+4*day))
+	require.NoError(t, d.s.CountAge(made+4*day))
 	require.EqualValues(t, 5000, d.queue("q").Expired)
 }

@@ -12,18 +12,18 @@ import (
 // driver applies commands of one session, each entry at a lease time.
 type driver struct {
 	t      testing.TB
-	s      *State
+	s      *state
 	id     api.SessionID
 	number uint64
 	lease  int64
-	sent   func(*State, []byte) // called with each entry before it is applied, if it is set
+	sent   func(*state, []byte) // called with each entry before it is applied, if it is set
 }
 
 // recordDriver is called with each new driver while tests are recorded.
 var recordDriver func(*driver)
 
 func newDriver(t testing.TB) *driver {
-	d := &driver{t: t, s: New(1), id: sessionID("d")}
+	d := &driver{t: t, s: newState(1), id: sessionID("d")}
 	if recordDriver != nil {
 		recordDriver(d)
 	}
@@ -217,7 +217,7 @@ func TestBoundSubscriptionsEndInBatches(t *testing.T) {
 		t.Fatalf("%d left after one entry, from %q", len(left), left[1].Name)
 	}
 	restored := copyOf(t, d.s)
-	for _, s := range []*State{d.s, restored} {
+	for _, s := range []*state{d.s, restored} {
 		d.s = s
 		d.do()
 		if left, _, _ = d.s.Subscriptions("t", 0, api.MaxSubscriptions); len(left) != 1 || d.s.Sessions().Sessions != 0 || len(d.s.boundSubscriptions) != 0 {

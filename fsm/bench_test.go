@@ -12,7 +12,7 @@ import (
 
 // bench has one session that publishes and settles.
 type bench struct {
-	s      *State
+	s      *state
 	id     api.SessionID
 	number uint64
 	body   []byte
@@ -23,7 +23,7 @@ type bench struct {
 }
 
 func newBench(tb testing.TB, size int, consume bool) *bench {
-	b := &bench{s: New(1), id: sessionID("bench")}
+	b := &bench{s: newState(1), id: sessionID("bench")}
 	r, err := record.Append(nil, &record.Message{Body: make([]byte, size)})
 	if err != nil {
 		tb.Fatal(err)

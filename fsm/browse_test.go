@@ -16,7 +16,7 @@ import (
 // Pages have every message once, in order of the sequence numbers, whatever its state.
 func TestBrowseHasEveryMessageOnce(t *testing.T) {
 	seen := map[api.MessageState]int{}
-	var s *State
+	var s *state
 	var lease int64
 	rng := rand.New(rand.NewPCG(5, 6))
 	for i := range 2400 {
@@ -132,7 +132,7 @@ func TestBrowseWhileLinesChange(t *testing.T) {
 }
 
 // walked returns the messages of q after a sequence number, in order.
-func walked(s *State, after uint64) (all []MessageInfo) {
+func walked(s *state, after uint64) (all []MessageInfo) {
 	s.Messages("q", func(m MessageInfo) bool {
 		if m.Place > after {
 			all = append(all, m)

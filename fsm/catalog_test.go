@@ -37,7 +37,7 @@ func (d *driver) openGeneration() {
 
 func TestOnlyMainChangesTheLayoutFromTheRevisionThatWasRead(t *testing.T) {
 	first := &command.LayoutSet{Document: owning(t, 3).Text()}
-	require.Equal(t, api.CodeUnsupported, (&driver{t: t, s: New(route.Main)}).code(first))
+	require.Equal(t, api.CodeUnsupported, (&driver{t: t, s: newState(route.Main)}).code(first))
 	d := newShardDriver(t, route.Main)
 	require.EqualValues(t, 3, d.ok(first).Results[0].Value)
 	r := d.do(first).Results[0]
@@ -58,10 +58,10 @@ func TestSnapshotKeepsTheCatalogAndTheGeneration(t *testing.T) {
 	main := newShardDriver(t, route.Main)
 	for range 2 { // without users, and with them
 		c := founding(t, 5, NextStart(0, december2026)).Newest(main.s.Catalog())
-		s := New(groupHere)
-		_, err := StartGeneration(s, c, 0, december2026)
+		s := newState(groupHere)
+		_, err := s.StartGeneration(c, 0, december2026)
 		require.NoError(t, err)
-		for _, other := range []*State{copyOf(t, s), Hollow(s)} {
+		for _, other := range []*state{copyOf(t, s), s.Hollow().(*state)} {
 			require.Equal(t, c.CopyFor(0, 0), other.Catalog().CopyFor(0, 0))
 			require.EqualValues(t, 5, other.Generation())
 		}
@@ -72,8 +72,8 @@ func TestSnapshotKeepsTheCatalogAndTheGeneration(t *testing.T) {
 }
 
 func TestShardAcceptsSessionsOnlyWhileItsGenerationIsOpen(t *testing.T) {
-	d := &driver{t: t, s: New(groupHere)}
-	_, err := StartGeneration(d.s, founding(t, 5, NextStart(0, december2026)), 0, december2026)
+	d := &driver{t: t, s: newState(groupHere)}
+	_, err := d.s.StartGeneration(founding(t, 5, NextStart(0, december2026)), 0, december2026)
 	require.NoError(t, err)
 	closed := func() {
 		t.Helper()
@@ -93,8 +93,8 @@ func TestRecoveredMainTakesNewerUsersUntilItIsOpen(t *testing.T) {
 	old.setUsers(access.User{Name: "u"})
 	c := EmptyCatalog()
 	c.Layout = testLayout(t, 5, func(l *layout.Layout) { l.Shards[0].Generation, l.Shards[0].Founder = 5, "f" })
-	d := &driver{t: t, s: New(route.Main)}
-	_, err := StartGeneration(d.s, c, 0, december2026)
+	d := &driver{t: t, s: newState(route.Main)}
+	_, err := d.s.StartGeneration(c, 0, december2026)
 	require.NoError(t, err)
 	require.Equal(t, api.CodeBusy, d.code(&command.Open{}))
 	d.ok(old.s.Catalog().CopyFor(0, 0))
@@ -109,8 +109,8 @@ func TestGenerationsNeverRepeatNumbersAndUseFew(t *testing.T) {
 	for i := range uint64(50) {
 		now := december2026 - int64(i%3)*3_600_000
 		start = NextStart(start, now)
-		d := &driver{t: t, s: New(groupHere)}
-		_, err := StartGeneration(d.s, founding(t, 2*i+1, start), 0, now)
+		d := &driver{t: t, s: newState(groupHere)}
+		_, err := d.s.StartGeneration(founding(t, 2*i+1, start), 0, now)
 		require.NoError(t, err)
 		require.Greater(t, min(d.s.Index(), d.s.LastToken()), used)
 		used = d.s.Numbers() + 1<<30
@@ -121,9 +121,9 @@ func TestGenerationsNeverRepeatNumbersAndUseFew(t *testing.T) {
 func TestGenerationBeginsFarAboveACopiedState(t *testing.T) {
 	start := NextStart(0, december2026)
 	for _, known := range []uint64{1, start - 1, start, start + newClusterGap} {
-		s := New(groupHere)
+		s := newState(groupHere)
 		s.tokens = known
-		_, err := StartGeneration(s, founding(t, 1, start), known, december2026)
+		_, err := s.StartGeneration(founding(t, 1, start), known, december2026)
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, min(s.Index(), s.LastToken()), max(start, known+newClusterGap/2))
 	}
@@ -142,7 +142,7 @@ func TestNewGenerationDropsTheNamesOfOtherShards(t *testing.T) {
 		d.ok(&command.Subscribe{OpHeader: d.as(""), Topic: topic, Queue: queue, Filter: ">"})
 	}
 	c := founding(t, 7, NextStart(0, december2026), assigned("h.gone", groupBilling), assigned("h.gone.>", route.Main))
-	dropped, err := StartGeneration(d.s, c, 0, december2026)
+	dropped, err := d.s.StartGeneration(c, 0, december2026)
 	require.NoError(t, err)
 	require.Equal(t, []string{"h.gone", "h.gone.s", "h.gone.t", "h.s2"}, dropped)
 	d.s = copyOf(t, d.s)
@@ -155,15 +155,15 @@ func TestNewGenerationDropsTheNamesOfOtherShards(t *testing.T) {
 func TestGenerationWithoutALayoutOwnsAllNames(t *testing.T) {
 	d := newShardDriver(t, route.Main)
 	d.takeLayout(owning(t, 1, assigned("h.>", groupHere)))
-	_, err := StartGeneration(d.s, EmptyCatalog(), 0, december2026)
+	_, err := d.s.StartGeneration(EmptyCatalog(), 0, december2026)
 	require.NoError(t, err)
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "h.q"})
-	_, err = StartGeneration(New(groupHere), EmptyCatalog(), 0, december2026)
+	_, err = newState(groupHere).StartGeneration(EmptyCatalog(), 0, december2026)
 	require.ErrorContains(t, err, "no group 7")
 }
 
 func TestShardEndsSessionsByItsCopyOfTheUsers(t *testing.T) {
-	main, d := &driver{t: t, s: New(route.Main)}, newShardDriver(t, groupHere)
+	main, d := &driver{t: t, s: newState(route.Main)}, newShardDriver(t, groupHere)
 	main.ok(&command.SetVersion{Version: command.VersionCurrent})
 	d.takeLayout(owning(t, 1, assigned("h.>", groupHere)))
 	copyUsers := func() { d.ok(main.s.Catalog().CopyFor(0, d.s.access.Rules.Revision())) }
@@ -208,7 +208,7 @@ func TestShardEndsSessionsByItsCopyOfTheUsers(t *testing.T) {
 
 // Whatever a copy has, a shard gives a result, and its state stays one that a snapshot restores.
 func FuzzCopy(f *testing.F) {
-	main := &driver{t: f, s: New(route.Main)}
+	main := &driver{t: f, s: newState(route.Main)}
 	main.ok(&command.SetVersion{Version: command.VersionCurrent})
 	main.takeLayout(testLayout(f, 2, func(l *layout.Layout) {
 		l.Assign([]route.Assignment{assigned("q", groupHere), {Pattern: "web.>", Groups: []uint32{groupHere, groupMemory}}})

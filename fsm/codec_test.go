@@ -112,7 +112,7 @@ func TestEveryKindHasAHandler(t *testing.T) {
 // node.
 func TestEveryCommandIsCarriedOut(t *testing.T) {
 	for _, c := range everyCommand() {
-		if _, err := New(1).Apply(1, entryOf(command.Clock{}, c)); err != nil {
+		if _, err := newState(1).Apply(1, entryOf(command.Clock{}, c)); err != nil {
 			t.Errorf("%T: %v", c, err)
 		}
 	}
@@ -148,7 +148,7 @@ func TestUndecodableEntriesStopTheNode(t *testing.T) {
 		"index not rising":  {good, ErrBroken},
 		"records cut short": {change(len(good)-1, 0xcf), command.ErrEntry},
 	} {
-		s := New(1)
+		s := newState(1)
 		index := uint64(1)
 		if name == "index not rising" {
 			index = 0

@@ -50,7 +50,7 @@ func TestQueueCounts(t *testing.T) {
 // In machine version 1 a queue does not count deliveries, because its snapshots have no room
 // for them: a restored replica would have other counters.
 func TestFirstVersionDoesNotCountDeliveries(t *testing.T) {
-	s := New(1)
+	s := newState(1)
 	q := &queue{}
 	s.countDelivery(q, true)
 	s.countDead(q, api.DeathFailures)

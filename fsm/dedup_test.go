@@ -62,7 +62,7 @@ func TestIDsAreForgottenInBatches(t *testing.T) {
 	d.ok(&command.Settle{OpHeader: d.op(), Items: []api.SettleItem{{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token,
 		Action: api.ActionNack, Reason: api.ReasonMessage, DelayMs: api.MinDedupMillis + dueMax/api.MaxItems - batches}}})
 	d.lease = 2 * api.MinDedupMillis
-	replicas, entries := []*State{d.s}, 0
+	replicas, entries := []*state{d.s}, 0
 	for ; d.due(); entries++ {
 		replicas = append(replicas, copyOf(t, d.s))
 		for i, s := range replicas {

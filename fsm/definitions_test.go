@@ -24,13 +24,13 @@ func TestDefinitionsHaveAllSettingsAndNoMessages(t *testing.T) {
 	d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 1, CreditMessages: 1})
 	before := d.s.Hash()
 
-	s, err := Definitions(&d.s.View)
+	s, err := concrete(d.s.CopyDefinitions())
 	require.NoError(t, err)
 	require.Equal(t, before, d.s.Hash())
 	var snapshot bytes.Buffer
 	_, err = s.Snapshot().WriteTo(&snapshot)
 	require.NoError(t, err)
-	s, err = Restore(&snapshot, nil)
+	s, err = restoreState(&snapshot, nil)
 	require.NoError(t, err)
 
 	queues, _ := s.Queues("", "", math.MaxInt)

@@ -13,6 +13,7 @@
 //
 // Where to start reading:
 //
+//	api.go                                     what other packages can do with a state
 //	package command                            what goes in, and its bytes
 //	result.go                                  what comes out, its digest and its texts
 //	state.go                                   the state, and copies for snapshots

@@ -64,8 +64,8 @@ func TestMessagesThatARecoveryGivesUpAreCountedAtItsTime(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q"})
 	index := d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 3, Records: testRecords(3, 4)}).Index
 	const now = 1_900_000_000_000
-	require.NoError(t, StartNewCluster(d.s, 0, now))
-	require.NoError(t, GiveUp(d.s, []body.ID{{Index: index}, {Index: index, Position: 2}}))
+	require.NoError(t, d.s.StartNewCluster(0, now))
+	require.NoError(t, d.s.GiveUp([]body.ID{{Index: index}, {Index: index, Position: 2}}))
 	require.Equal(t, []api.DropInfo{{Name: "q", Reason: api.DropDamaged, Messages: 2, LastMs: now}}, copyOf(t, d.s).LatestDrops())
 }
 
@@ -83,7 +83,7 @@ func TestGroupRemembersTheLastNamesAndQueuesAllTheirDrops(t *testing.T) {
 }
 
 func TestReplicasAgreeOnDropsWhenTheVersionIsRaised(t *testing.T) {
-	d := &driver{t: t, s: New(1)}
+	d := &driver{t: t, s: newState(1)}
 	d.ok(&command.SetVersion{Version: command.VersionDrops - 1})
 	d.fillAndPurge("q", 1)
 	require.Len(t, d.s.LatestDrops(), 1)

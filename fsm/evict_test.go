@@ -74,7 +74,7 @@ func TestDetachedConsumersAreCounted(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	counts := func(all, detached uint32) {
 		t.Helper()
-		for _, s := range []*State{d.s, copyOf(t, d.s)} {
+		for _, s := range []*state{d.s, copyOf(t, d.s)} {
 			if q, _ := s.Queue("q"); q.Consumers != all || q.ConsumersDetached != detached {
 				t.Errorf("%d consumers, %d detached; want %d, %d", q.Consumers, q.ConsumersDetached, all, detached)
 			}

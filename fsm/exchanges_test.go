@@ -20,11 +20,11 @@ func TestBindingsAndAlternatesStopWhileTheirOwnerLacksARight(t *testing.T) {
 	}
 	want := func(owner string, stopped bool, why string) {
 		t.Helper()
-		definitions, err := Definitions(&d.s.View)
+		definitions, err := concrete(d.s.CopyDefinitions())
 		require.NoError(t, err)
-		for _, s := range []*State{d.s, copyOf(t, d.s), definitions} {
-			e, _ := ExchangesOf(&s.View).Get("x")
-			bindings, _ := ExchangesOf(&s.View).To("q", false, nil, 10)
+		for _, s := range []*state{d.s, copyOf(t, d.s), definitions} {
+			e, _ := s.Exchanges().Get("x")
+			bindings, _ := s.Exchanges().To("q", false, nil, 10)
 			require.Len(t, bindings, 1)
 			require.Equal(t, []any{owner, stopped, owner, stopped}, []any{e.Owner, e.Stopped, bindings[0].Owner, bindings[0].Stopped}, why)
 		}
@@ -56,7 +56,7 @@ func TestBindingsAndAlternatesStopWhileTheirOwnerLacksARight(t *testing.T) {
 	want("b", true, "b was removed")
 	declare("")
 	want(access.AnonymousUser, false, "anyone with the rights can adopt a stopped one")
-	ReplaceAccess(d.s, Access{Rules: access.OpenRules()})
+	d.s.ReplaceAccess(Access{Rules: access.OpenRules()})
 	want("", false, "the cluster has no users")
 }
 
@@ -88,9 +88,9 @@ func TestANewGenerationDropsTheExchangesOfOtherShards(t *testing.T) {
 	d := newBoundShard(t)
 	c := d.s.Catalog()
 	c.Layout = owning(t, 2, assigned("amq.>", groupMemory), assigned("vhost.a.>", groupMemory))
-	dropped, err := StartGeneration(d.s, c, 0, 1)
+	dropped, err := d.s.StartGeneration(c, 0, 1)
 	require.NoError(t, err)
 	require.Equal(t, []string{"amq.direct"}, dropped)
-	left, _ := ExchangesOf(&d.s.View).List("", "", 10)
+	left, _ := d.s.Exchanges().List("", "", 10)
 	require.Equal(t, []api.ExchangeInfo{{Name: "e.x", Exchange: left[0].Exchange, Shard: d.s.shardName()}}, left)
 }

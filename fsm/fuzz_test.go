@@ -176,8 +176,8 @@ func (f *fuzzInput) entry(lease *int64) []byte {
 
 // prepared returns a state in which most commands have an effect. Discarded messages stay
 // for some entries.
-func prepared(t testing.TB) *State {
-	s := New(1)
+func prepared(t testing.TB) *state {
+	s := newState(1)
 	s.bounds.Collect = 2
 	var c []byte
 	n := 0
@@ -205,7 +205,7 @@ func prepared(t testing.TB) *State {
 
 // copyOf returns a state that is restored from a snapshot: at every second index from one with
 // its bodies in files, where those of s are then, too.
-func copyOf(t testing.TB, s *State) *State {
+func copyOf(t testing.TB, s *state) *state {
 	t.Helper()
 	var b bytes.Buffer
 	var files body.MemoryFiles
@@ -229,7 +229,7 @@ func copyOf(t testing.TB, s *State) *State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := Restore(&b, &files)
+	c, err := restoreState(&b, &files)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,7 +316,7 @@ func FuzzEntryDecode(f *testing.F) {
 	})
 }
 
-func snapshotOf(t testing.TB, s *State) []byte {
+func snapshotOf(t testing.TB, s *state) []byte {
 	var b bytes.Buffer
 	if _, err := s.Snapshot().WriteTo(&b); err != nil {
 		t.Fatal(err)
@@ -328,7 +328,7 @@ func snapshotOf(t testing.TB, s *State) []byte {
 // can apply entries and writes the same bytes again.
 func FuzzSnapshotRestore(f *testing.F) {
 	for _, n := range []int{0, 40, 400} {
-		s := New(3)
+		s := newState(3)
 		if n > 0 {
 			s = prepared(f)
 		}
@@ -344,7 +344,7 @@ func FuzzSnapshotRestore(f *testing.F) {
 	f.Add(snapshotOf(f, withDiscarded(f).s))
 	f.Add(snapshotOf(f, withSchedule(f).s))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		s, err := Restore(bytes.NewReader(fixSums(data)), nil)
+		s, err := restoreState(bytes.NewReader(fixSums(data)), nil)
 		if err != nil {
 			return
 		}

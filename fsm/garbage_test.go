@@ -74,7 +74,7 @@ func TestReclaimGoesOnFromASnapshot(t *testing.T) {
 				} else {
 					d.ok(&command.QueueDelete{OpHeader: d.op(), Queue: "q"})
 				}
-				replicas, entries := []*State{d.s}, 0
+				replicas, entries := []*state{d.s}, 0
 				for ; d.s.discarded.Len() > 0; entries++ {
 					replicas = append(replicas, copyOf(t, d.s))
 					before := d.s.Bodies().Len()

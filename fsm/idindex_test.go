@@ -14,7 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-func messagesOf(s *State, queue string) (all []MessageInfo) {
+func messagesOf(s *state, queue string) (all []MessageInfo) {
 	s.Messages(queue, func(m MessageInfo) bool {
 		all = append(all, m)
 		return true
@@ -24,7 +24,7 @@ func messagesOf(s *State, queue string) (all []MessageInfo) {
 }
 
 // browseByID returns all pages of a search for IDs, and how many messages they looked at.
-func browseByID(s *State, queue string, ids ...api.MessageID) (found []MessageInfo, looked int) {
+func browseByID(s *state, queue string, ids ...api.MessageID) (found []MessageInfo, looked int) {
 	for c := (BrowseQuery{Limit: 7, IDs: ids}); ; {
 		page, _ := s.Browse(queue, c)
 		for i := range page.Messages {
@@ -114,7 +114,7 @@ func TestFindingAnIDDoesNotReadTheQueue(t *testing.T) {
 			d.ok(&command.SetVersion{Version: command.VersionCurrent})
 			d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 			tc.prepare(d)
-			for _, s := range []*State{d.s, copyOf(t, d.s)} {
+			for _, s := range []*state{d.s, copyOf(t, d.s)} {
 				all := messagesOf(s, tc.queue)
 				require.Len(t, all, thousands*1000)
 				for i := 0; i < len(all); i += 93 {

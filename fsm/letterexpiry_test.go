@@ -19,9 +19,9 @@ func TestAgeOfACopyEndsDeadLettersUnlessItIsFrozen(t *testing.T) {
 		for range 5 { // more than one entry can expire
 			d.publish("q", 1000)
 		}
-		require.NoError(t, StartNewCluster(d.s, 0, made+2*day))
+		require.NoError(t, d.s.StartNewCluster(0, made+2*day))
 		if !frozen {
-			require.NoError(t, CountAge(d.s, made+2*day))
+			require.NoError(t, d.s.CountAge(made+2*day))
 			require.EqualValues(t, 5000, d.queue("q.dlq").Expired)
 			require.Zero(t, d.queue("q.dlq").Ready)
 			continue

@@ -46,7 +46,7 @@ func TestLetterIsForwardedOnlyOnceAndAsItWasRead(t *testing.T) {
 
 // The refusal is that of releases which know only version 1 of records.
 func TestEnvelopeIsStoredOnlyFromVersion3On(t *testing.T) {
-	d := &driver{t: t, s: New(1)}
+	d := &driver{t: t, s: newState(1)}
 	d.ok(&command.SetVersion{Version: 2})
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q"})
 	d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 1, Records: testRecords(1, 4)})

@@ -16,7 +16,7 @@ import (
 // Consumers recognize messages by their IDs, and leases by their tokens. So a new cluster must
 // not use those of the old one again.
 func TestNewClusterUsesNewIDsAndTokens(t *testing.T) {
-	d := &driver{t: t, s: New(1), id: sessionID("d")}
+	d := &driver{t: t, s: newState(1), id: sessionID("d")}
 	consume := func() Effect {
 		t.Helper()
 		d.do(&command.Open{Session: d.id}, &command.Attach{Session: d.id, Epoch: 1, Node: "n"})
@@ -27,7 +27,7 @@ func TestNewClusterUsesNewIDsAndTokens(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	d.publish("q", 2)
 	before := consume()
-	if err := StartNewCluster(d.s, 100, 0); err != nil {
+	if err := d.s.StartNewCluster(100, 0); err != nil {
 		t.Fatal(err)
 	}
 	if q := d.queue("q"); q.Ready != 2 || q.Consumers != 0 {
@@ -44,19 +44,19 @@ func TestNewClusterUsesNewIDsAndTokens(t *testing.T) {
 
 func TestNewClusterRefusesNumbersOutOfRange(t *testing.T) {
 	year := func(y int) int64 { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli() }
-	require.Error(t, StartNewCluster(New(1), 1<<53, year(2030)))
-	require.ErrorContains(t, StartNewCluster(New(1), 1, year(2110)), "check the clock")
-	s := New(1)
-	require.NoError(t, StartNewCluster(s, 1, year(2100)))
+	require.Error(t, newState(1).StartNewCluster(1<<53, year(2030)))
+	require.ErrorContains(t, newState(1).StartNewCluster(1, year(2110)), "check the clock")
+	s := newState(1)
+	require.NoError(t, s.StartNewCluster(1, year(2100)))
 	require.Less(t, max(s.index, s.tokens), uint64(1<<53))
 }
 
 func TestLaterNewClusterStartsHigher(t *testing.T) {
 	const now, perSecond = 1_800_000_000_000, 1_000_000
 	start := func(known uint64, atMillis int64) uint64 {
-		s := New(1)
+		s := newState(1)
 		s.index, s.tokens = known, known
-		require.NoError(t, StartNewCluster(s, 0, atMillis))
+		require.NoError(t, s.StartNewCluster(0, atMillis))
 		require.Equal(t, s.index, s.tokens)
 		require.Greater(t, s.index, known)
 		return s.index
@@ -101,8 +101,8 @@ func TestAgeOfACopyEndsDelaysAndMessages(t *testing.T) {
 			publish(1, record.Message{DelayMillis: 20 * minute, TTLMillis: 10 * minute})
 			publish(1, record.Message{DeliverAtMillis: made + 20*minute, TTLMillis: 10 * minute})
 			before := d.s.Clock()
-			require.NoError(t, StartNewCluster(d.s, 0, made+c.age))
-			require.NoError(t, CountAge(d.s, made+c.age))
+			require.NoError(t, d.s.StartNewCluster(0, made+c.age))
+			require.NoError(t, d.s.CountAge(made+c.age))
 			q := d.queue("q")
 			require.Equal(t, [3]uint64{c.ready, c.scheduled, c.expired}, [3]uint64{q.Ready, q.Scheduled, q.Expired}, "version %d, %+v", version, c)
 			require.Equal(t, before.WallMillis+max(c.age, 0), d.s.Clock().WallMillis)
@@ -116,7 +116,7 @@ func TestMessagesAreGivenUpInAQueueThatHadAConsumer(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	d.publish("q", 2)
 	id := d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 1, CreditMessages: 1}).Effects[0].ID
-	require.NoError(t, StartNewCluster(d.s, 0, 0))
-	require.NoError(t, GiveUp(d.s, []body.ID{{Index: id.Index, Position: id.Position}}))
+	require.NoError(t, d.s.StartNewCluster(0, 0))
+	require.NoError(t, d.s.GiveUp([]body.ID{{Index: id.Index, Position: id.Position}}))
 	require.EqualValues(t, 1, d.queue("q").Ready)
 }

@@ -14,7 +14,7 @@ import (
 // offerRun is a random history of one session and the queue q.
 type offerRun struct {
 	t      *testing.T
-	s      *State
+	s      *state
 	rng    *rand.Rand
 	clock  command.Clock
 	number uint64
@@ -74,7 +74,7 @@ func (x *offerRun) step() {
 func TestOfferIsWhatATakeGets(t *testing.T) {
 	offered, heldBack := 0, 0
 	for seed := range uint64(200) {
-		x := &offerRun{t: t, s: New(1), rng: rand.New(rand.NewPCG(seed, 0))}
+		x := &offerRun{t: t, s: newState(1), rng: rand.New(rand.NewPCG(seed, 0))}
 		settings := x.feed().settings()
 		settings.Exclusive, settings.MaxMessages, settings.MaxBytes = seed%5 == 0, 0, 0
 		x.apply(&command.SetVersion{Version: command.VersionDoors}, &command.Open{Session: sessionID("a")},

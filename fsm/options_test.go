@@ -54,7 +54,7 @@ func TestDeadLetterTargetPassesToTheUserWhoNamesItAgain(t *testing.T) {
 	change("", api.QueueOptions{DeadLetterTarget: "other"})
 	wantOwner(access.AnonymousUser, "a new target never keeps the rights of the old owner")
 
-	ReplaceAccess(d.s, Access{Rules: access.OpenRules()})
+	d.s.ReplaceAccess(Access{Rules: access.OpenRules()})
 	wantOwner("", "the cluster has no users")
 }
 
@@ -62,9 +62,9 @@ func TestLabelsCountAsMemoryAndSurviveCopies(t *testing.T) {
 	d := newOptionsDriver(t)
 	options := api.QueueOptions{Labels: []api.Label{{Name: "n", Value: strings.Repeat("v", 999)}}, DeadLetterTarget: "to"}
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q", Options: options})
-	definitions, err := Definitions(&d.s.View)
+	definitions, err := concrete(d.s.CopyDefinitions())
 	require.NoError(t, err)
-	for _, s := range []*State{d.s, copyOf(t, d.s), definitions} {
+	for _, s := range []*state{d.s, copyOf(t, d.s), definitions} {
 		got, _ := s.QueueOptions("q")
 		require.Equal(t, options, got)
 		require.EqualValues(t, 1000+api.LabelOverheadBytes, s.MessageMemory())

@@ -14,7 +14,7 @@ import (
 
 // newShardDriver returns a driver of a group at the newest version, without a layout or a session.
 func newShardDriver(t *testing.T, group uint32) *driver {
-	d := &driver{t: t, s: New(group)}
+	d := &driver{t: t, s: newState(group)}
 	if recordDriver != nil {
 		recordDriver(d)
 	}

@@ -93,14 +93,14 @@ func (p *planned) held() (items []api.SettleItem) {
 }
 
 // looks returns the visible state of queues and topics.
-func looks(s *State) any {
+func looks(s *state) any {
 	queues, _ := s.Queues("", "", 100)
 	topics, _ := s.Topics("", "", 100)
 	return []any{queues, topics}
 }
 
 // missed returns how many messages all subscriptions missed.
-func missed(s *State) (n uint64) {
+func missed(s *state) (n uint64) {
 	queues, _ := s.Queues("", "", 100)
 	for i := range queues {
 		n += queues[i].Missed

@@ -15,7 +15,7 @@ import (
 // state machine keeps a queue within the operator policy of its label, and gives the feeds of policies their owners.
 
 // policyOwner returns the owner for the PolicyOwner of a command, or "" if that does not count.
-func (s *View) policyOwner(user string) string {
+func (s *view) policyOwner(user string) string {
 	switch {
 	case s.version < command.VersionPolicies || user == "" || len(user) > api.MaxPrincipalBytes:
 		return ""
@@ -26,7 +26,7 @@ func (s *View) policyOwner(user string) string {
 }
 
 // giveRoute passes the route of a queue to the owner of its policy, if a command names one.
-func (s *State) giveRoute(q *queue, user string) {
+func (s *state) giveRoute(q *queue, user string) {
 	if o, owner := q.options.get(), s.policyOwner(user); owner != "" && o.forwards() && s.access.HasUsers() {
 		o.owner = owner
 		setOptions(s, q, &o)
@@ -34,7 +34,7 @@ func (s *State) giveRoute(q *queue, user string) {
 }
 
 // passPolicyFeeds gives the built-in administrator the feeds of a feed.Succession from old to the state's rules.
-func (s *State) passPolicyFeeds(old *access.Rules) {
+func (s *state) passPolicyFeeds(old *access.Rules) {
 	rules := s.access.Rules
 	if len(rules.Extras().Policies) == 0 || !rules.HasUsers() {
 		return
@@ -55,7 +55,7 @@ func (s *State) passPolicyFeeds(old *access.Rules) {
 
 // checkOperatorPolicy refuses settings and options that exceed the operator policy of a queue by more than
 // before, unless the user is an administrator. q is nil for a new queue.
-func (s *View) checkOperatorPolicy(x *session, name string, q *queue, settings *api.QueueSettings, o *queueOptions) Result {
+func (s *view) checkOperatorPolicy(x *session, name string, q *queue, settings *api.QueueSettings, o *queueOptions) Result {
 	extras := s.access.Rules.Extras()
 	if !s.version.EnforcesPolicies() || len(extras.Policies) == 0 || s.access.Rules.May(x.user(), access.Admin, "") {
 		return Result{}
@@ -80,7 +80,7 @@ func (s *View) checkOperatorPolicy(x *session, name string, q *queue, settings *
 }
 
 // checkEscape refuses a new queue whose command names an operator policy that it would escape.
-func (s *View) checkEscape(operator string) Result {
+func (s *view) checkEscape(operator string) Result {
 	if operator == "" || !s.version.EnforcesPolicies() {
 		return Result{}
 	}

@@ -39,7 +39,7 @@ func TestOnlyTheFeedsOfPoliciesOutliveTheirOwner(t *testing.T) {
 			other := newPolicyDriver(d.t.(*testing.T), d.s.access.Rules.Extras().Policies...)
 			other.setUsers()
 			d.s = copyOf(d.t, d.s)
-			ReplaceAccess(d.s, other.s.access)
+			d.s.ReplaceAccess(other.s.access)
 		}, "admin", "admin"},
 	} {
 		t.Run(name, func(t *testing.T) {

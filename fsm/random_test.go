@@ -41,7 +41,7 @@ func TestRandomReplicas(t *testing.T) {
 
 // lowBounds makes most entries leave work for the next.
 func lowBounds(rng *rand.Rand) Bounds {
-	b := New(1).bounds
+	b := newState(1).bounds
 	for _, bound := range []*int{&b.Evictions, &b.Tenants, &b.Groups, &b.Collect, &b.Move, &b.Due, &b.Subqueues, &b.FanOut, &b.Held} {
 		if n := rng.IntN(4); n > 0 {
 			*bound = n

@@ -29,15 +29,15 @@ func readLogs(t *testing.T, files ...string) (all []recorded.Log) {
 
 // replayLogs replays each log from an empty state, and calls check with the state after its last
 // entry. It returns the commands and outcomes of all logs together.
-func replayLogs(t *testing.T, all []recorded.Log, check func(*testing.T, *State)) *coverage {
+func replayLogs(t *testing.T, all []recorded.Log, check func(*testing.T, *state)) *coverage {
 	seen := &coverage{missing: len(all), kinds: map[command.Kind]bool{}, codes: map[api.Code]bool{}, causes: map[api.Cause]bool{}}
 	t.Run("logs", func(t *testing.T) {
 		for _, l := range all {
 			t.Run(l.Name, func(t *testing.T) {
 				t.Parallel()
-				s, err := replay(t, &l, New(l.Group), 0, 10, seen)
+				s, err := replay(t, &l, newState(l.Group), 0, 10, seen)
 				if err != nil { // the snapshot may have differed before
-					if _, first := replay(t, &l, New(l.Group), 0, 1, nil); first != nil {
+					if _, first := replay(t, &l, newState(l.Group), 0, 1, nil); first != nil {
 						err = first
 					}
 					t.Fatal(err)
@@ -54,7 +54,7 @@ func replayLogs(t *testing.T, all []recorded.Log, check func(*testing.T, *State)
 // after the last. The error names the first entry whose outcome differs. Hashes of snapshots
 // are compared once in every `interval` entries, as they take longer than everything else. Half
 // way, a log without a recorded snapshot continues with a state that is restored from a new one.
-func replay(t *testing.T, l *recorded.Log, s *State, done, interval int, seen *coverage) (*State, error) {
+func replay(t *testing.T, l *recorded.Log, s *state, done, interval int, seen *coverage) (*state, error) {
 	t.Helper()
 	hashed := done - 1
 	for i := range l.Entries {
@@ -148,7 +148,7 @@ func differentLines(got, want string) string {
 const textMax = 2000
 
 // setOutcome sets the texts and the digest of an outcome.
-func setOutcome(e *recorded.Entry, s *State, a *Applied) {
+func setOutcome(e *recorded.Entry, s *state, a *Applied) {
 	var results, effects strings.Builder
 	for i := 0; i < len(a.Results) && results.Len() < textMax; i++ {
 		describeResult(&results, &a.Results[i])

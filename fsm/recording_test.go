@@ -51,9 +51,9 @@ func TestRecordLogs(t *testing.T) {
 
 // recordEntry returns a function that adds an entry to a log. It is called before the entry is
 // applied.
-func recordEntry(l *recorded.Log) func(*State, []byte) {
-	bounds := New(l.Group).Bounds()
-	return func(s *State, entry []byte) {
+func recordEntry(l *recorded.Log) func(*state, []byte) {
+	bounds := newState(l.Group).Bounds()
+	return func(s *state, entry []byte) {
 		e := recorded.Entry{Index: s.Index() + 1, Entry: bytes.Clone(entry)}
 		if n := len(l.Entries); n > 0 && e.Index <= l.Entries[n-1].Index {
 			return // the test applies the same entry to a copy of the state
@@ -75,7 +75,7 @@ const digestBytes = 4
 // setOutcomes applies a log and records the outcome of each entry. With snapshot, it also records
 // the snapshot in the middle.
 func setOutcomes(t *testing.T, l *recorded.Log, snapshot bool) {
-	s := New(l.Group)
+	s := newState(l.Group)
 	for i := range l.Entries {
 		e := &l.Entries[i]
 		if e.Bounds != "" {

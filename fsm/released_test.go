@@ -32,7 +32,7 @@ var releases = []release{
 func TestReleasedLogsGiveEqualDigests(t *testing.T) {
 	for _, r := range releases {
 		t.Run(fmt.Sprint("version ", r.version), func(t *testing.T) {
-			replayLogs(t, r.logs(t), func(t *testing.T, s *State) {
+			replayLogs(t, r.logs(t), func(t *testing.T, s *state) {
 				if s.Version() != r.version {
 					t.Errorf("machine version %d, want %d", s.Version(), r.version)
 				}
@@ -43,7 +43,7 @@ func TestReleasedLogsGiveEqualDigests(t *testing.T) {
 }
 
 // checkRaise raises a state to the newest version, and checks it and its snapshot.
-func checkRaise(t *testing.T, s *State) {
+func checkRaise(t *testing.T, s *state) {
 	t.Helper()
 	_, err := s.Apply(s.Index()+1, entryOf(s.Clock(), &command.SetVersion{Version: command.VersionCurrent}))
 	if err == nil {
@@ -73,7 +73,7 @@ func restoreSnapshots(t *testing.T, logs []recorded.Log) {
 		}
 		restored++
 		t.Run(l.Name, func(t *testing.T) {
-			s, err := Restore(bytes.NewReader(l.Snapshot), nil)
+			s, err := restoreState(bytes.NewReader(l.Snapshot), nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -29,7 +29,7 @@ func TestHistoryIsCut(t *testing.T) {
 		}
 	}
 	// dead returns the sequence number of the dead letter, and checks its history.
-	dead := func(s *State) (sequence uint64) {
+	dead := func(s *state) (sequence uint64) {
 		s.Messages("q.dlq", func(m MessageInfo) bool {
 			sequence = m.Place
 			attempts, forgotten := uint32(len(errors)), uint32(max(0, len(errors)-16))
@@ -55,7 +55,7 @@ func TestHistoryIsCut(t *testing.T) {
 	if _, err := d.s.Snapshot().WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
-	restored, err := Restore(&b, nil)
+	restored, err := restoreState(&b, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

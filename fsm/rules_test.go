@@ -54,11 +54,11 @@ func TestCopiesLoseOwnedQueuesAndKeepAutoDeleteOnes(t *testing.T) {
 	d.ok(createWith(d.as(""), "auto", api.QueueRules{AutoDelete: true}))
 	d.ok(&command.Consume{OpHeader: d.as(""), Consumer: 1, Queue: "auto"})
 
-	definitions, err := Definitions(&d.s.View)
+	definitions, err := concrete(d.s.CopyDefinitions())
 	require.NoError(t, err)
 	restored := copyOf(t, d.s)
-	require.NoError(t, StartNewCluster(restored, 0, 1_800_000_000_000))
-	for _, s := range []*State{definitions, restored} {
+	require.NoError(t, restored.StartNewCluster(0, 1_800_000_000_000))
+	for _, s := range []*state{definitions, restored} {
 		require.Equal(t, []string{"auto", "auto.dlq"}, s.names.Keys())
 		info, _ := s.Queue("auto")
 		require.True(t, info.Rules.AutoDelete)
@@ -78,11 +78,11 @@ func TestDeadLetterRouteHasAnOwner(t *testing.T) {
 	require.Equal(t, "a", change("b", api.OptionsChange{RemoveTarget: true}).DeadLetterOwner, "it has a route, and no target")
 	require.Equal(t, "b", change("b", api.OptionsChange{Set: api.QueueOptions{Rules: route}}).DeadLetterOwner)
 
-	require.True(t, ownerMayForward(&d.s.View, d.s.queueNamed("q")))
+	require.True(t, ownerMayForward(&d.s.view, d.s.queueNamed("q")))
 	d.setUsers(a, access.User{Name: "b", Consume: []string{"q"}})
-	require.False(t, ownerMayForward(&d.s.View, d.s.queueNamed("q")))
+	require.False(t, ownerMayForward(&d.s.view, d.s.queueNamed("q")))
 	d.setUsers(a, access.User{Name: "b", Consume: []string{"q"}, Publish: []string{"x"}})
-	require.True(t, ownerMayForward(&d.s.View, d.s.queueNamed("q")))
+	require.True(t, ownerMayForward(&d.s.view, d.s.queueNamed("q")))
 
 	info := change("a", api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}})
 	require.Equal(t, []any{"a", api.QueueRules{}}, []any{info.DeadLetterOwner, info.Rules.OrNone()}, "a target replaces the route")

@@ -125,9 +125,9 @@ func TestAScheduleStopsWhileItsOwnerLacksARight(t *testing.T) {
 	x := scheduleOf(t, "q", "a", record.Message{})
 	want := func(owner string, stopped bool, why string) {
 		t.Helper()
-		definitions, err := Definitions(&d.s.View)
+		definitions, err := concrete(d.s.CopyDefinitions())
 		require.NoError(t, err)
-		for _, s := range []*State{d.s, copyOf(t, d.s), definitions} {
+		for _, s := range []*state{d.s, copyOf(t, d.s), definitions} {
 			found := s.schedules.Find("q", "a")
 			require.Equal(t, []any{owner, stopped}, []any{found.Owner, found.Stopped}, why)
 			require.Equal(t, stopped, len(slices.Collect(s.schedules.ByWake())) == 0, why)
@@ -174,7 +174,7 @@ func TestAScheduleStopsWhileItsOwnerLacksARight(t *testing.T) {
 	d.setUsers(anonymous, b)
 	require.Equal(t, api.CodeOK, d.act("b", api.ScheduleResume, x))
 	want("b", false, "another user has adopted it")
-	ReplaceAccess(d.s, Access{Rules: access.OpenRules()})
+	d.s.ReplaceAccess(Access{Rules: access.OpenRules()})
 	want("", false, "the cluster has no users")
 }
 
@@ -195,7 +195,7 @@ func TestACopiedStateDoublesNoDueTime(t *testing.T) {
 	}
 	d.lease = 60_700
 	d.act("", api.ScheduleCreate, scheduleOf(t, "t", "a", record.Message{}))
-	nextTimes := func(s *State) (all []string) {
+	nextTimes := func(s *state) (all []string) {
 		for x := range s.schedules.All() {
 			all = append(all, fmt.Sprint(x.Name, " ", max(x.SinceMs-now, -1000), " ", x.NextMs))
 		}
@@ -204,15 +204,15 @@ func TestACopiedStateDoublesNoDueTime(t *testing.T) {
 	// An interval keeps its rhythm. If it started over, a long one would never be due in a shard that starts often.
 	ofQueue := []string{"later -1000 1800000000001", "new 0 0", "now 0 0", "past -1 0"}
 
-	definitions, err := Definitions(&d.s.View)
+	definitions, err := concrete(d.s.CopyDefinitions())
 	require.NoError(t, err)
-	for _, s := range []*State{copyOf(t, d.s), definitions} {
-		require.NoError(t, StartNewCluster(s, 0, now))
+	for _, s := range []*state{copyOf(t, d.s), definitions} {
+		require.NoError(t, s.StartNewCluster(0, now))
 		require.Equal(t, append(slices.Clone(ofQueue), "a -300 0"), nextTimes(s))
 	}
 	c := d.s.Catalog()
 	c.Layout = owning(t, 2, assigned("t", groupMemory))
-	_, err = StartGeneration(d.s, c, 0, now)
+	_, err = d.s.StartGeneration(c, 0, now)
 	require.NoError(t, err)
 	require.Equal(t, ofQueue, nextTimes(d.s), "the topic belongs to another shard now")
 }
@@ -240,7 +240,7 @@ func TestTheSchedulerFindsSchedulesByTheirTimes(t *testing.T) {
 		}
 		return names
 	}
-	v := SchedulesOf(&d.s.View)
+	v := d.s.Schedules()
 	require.Equal(t, []string{"new", "soon", "refused", "late", "never"}, names(slices.Collect(v.ByWake())))
 	require.Equal(t, []string{"new", "refused", "soon", "never", "late"}, names(slices.Collect(v.BySeen())))
 	for range 10 {

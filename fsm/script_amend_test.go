@@ -28,7 +28,7 @@ func (l *scriptLine) amend(h command.OpHeader) *command.Amend {
 		a.Items = append(a.Items, api.AmendItem{Place: l.parse(p[0]), Index: l.parse(p[1]) + l.r.shifted, Position: uint32(l.parse(p[2]))})
 	}
 	if !l.flag("without-ids") { // as the leader does
-		a.DedupIDs = RecordsToIdentify(&l.r.s.View, a).DedupIDs()
+		a.DedupIDs = l.r.s.RecordsToIdentify(a).DedupIDs()
 	}
 	return a
 }

@@ -40,7 +40,7 @@ func (l *scriptLine) binding() api.Binding {
 
 // lookExchanges prints the exchanges that were created or have bindings.
 func (r *script) lookExchanges() {
-	exchanges := ExchangesOf(&r.s.View)
+	exchanges := r.s.Exchanges()
 	all, _ := exchanges.List("", "", 100)
 	for _, e := range all {
 		if _, standard := api.StandardExchange(e.Name); standard && e.Bindings == 0 {

@@ -45,7 +45,7 @@ func (l *scriptLine) ticks() command.Command {
 
 // lookSchedules prints all schedules, each with its ID and revision.
 func (r *script) lookSchedules() {
-	for x := range SchedulesOf(&r.s.View).From("", "") {
+	for x := range r.s.Schedules().From("", "") {
 		fmt.Fprintf(&r.out, "%s/%s: %d-%d since=%d", x.Target, x.Name, x.ID, x.Revision, x.SinceMs)
 		showIf(&r.out, "next", x.NextMs)
 		showIf(&r.out, "last", x.LastMs)

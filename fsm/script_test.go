@@ -67,15 +67,15 @@ func runScript(t *testing.T, file string) {
 }
 
 func newScript(t *testing.T) *script {
-	r := &script{t: t, s: New(7), replica: New(7), numbers: map[string]uint64{}}
+	r := &script{t: t, s: newState(7), replica: newState(7), numbers: map[string]uint64{}}
 	r.s.SetTrace(func(e TraceEvent) { r.traced = append(r.traced, e) })
 	return r
 }
 
 type script struct {
 	t       *testing.T
-	s       *State
-	replica *State
+	s       *state
+	replica *state
 	numbers map[string]uint64
 	lease   int64
 	ahead   int64 // of the wall clock, see above
@@ -83,7 +83,7 @@ type script struct {
 	traced  []TraceEvent
 	out     strings.Builder
 
-	sent    func(*State, []byte) // called with each entry before it is applied, if it is set
+	sent    func(*state, []byte) // called with each entry before it is applied, if it is set
 	shifted uint64               // number of entries before the first of the script
 }
 

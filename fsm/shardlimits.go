@@ -5,8 +5,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// NoteLimits notes the use of the limits of the whole shard.
-func (s *View) NoteLimits(all *limit.Uses) {
+func (s *view) NoteLimits(all *limit.Uses) {
 	note := func(k limit.Kind, used, most int) { limit.Note(all, k, used, most, s.layout.NameOf(s.group)) }
 	// A detached session that holds nothing makes way for a new one (evict). At most so many hold something.
 	holders := s.consumers.Len() - s.takes + len(s.boundSubscriptions) + len(s.ownedQueues) + len(s.requests.count)
@@ -22,9 +21,7 @@ func (s *View) NoteLimits(all *limit.Uses) {
 	note(limit.ScheduleBytes, s.schedules.Bytes(), s.bounds.ScheduleBytes)
 }
 
-// NoteQueueLimits notes the use of the fixed limits of count queues, from the ID first on. It returns the
-// ID of the next queue, or 0 at the end.
-func (s *View) NoteQueueLimits(all *limit.Uses, first uint64, count int) (next uint64) {
+func (s *view) NoteQueueLimits(all *limit.Uses, first uint64, count int) (next uint64) {
 	s.queues.Ascend(first, func(id uint64, q *queue) bool {
 		if count--; count < 0 {
 			next = id

@@ -86,8 +86,8 @@ func (c countedFile) Write(b []byte) (int, error) {
 	return c.File.Write(b)
 }
 
-func (x *indexed) restore() (*State, error) {
-	return Restore(bytes.NewReader(x.last.Bytes()), &x.files)
+func (x *indexed) restore() (*state, error) {
+	return restoreState(bytes.NewReader(x.last.Bytes()), &x.files)
 }
 
 // restart continues with the state of the last snapshot, which must be the same.
@@ -186,7 +186,7 @@ func TestDamagedIndexFileIsNamedAndReplaced(t *testing.T) {
 // FuzzIndexFile restores a snapshot with any run and any chunk, behind correct checksums. Restore
 // returns an error, or a state that it has checked.
 func FuzzIndexFile(f *testing.F) {
-	for _, item := range newIndexed(f, largeChunk).s.Snapshot().largeChunks {
+	for _, item := range newIndexed(f, largeChunk).s.Snapshot().(*snapshot).largeChunks {
 		f.Add(bytes.Clone(item), 0, uint32(0))
 		f.Add(bytes.Clone(item), 1, uint32(0))
 		f.Add(bytes.Clone(item), 0, uint32(1))

@@ -16,7 +16,7 @@ import (
 )
 
 // busyState returns a state after random commands, so that it has items of all kinds.
-func busyState(t testing.TB, entries int) (*State, func()) {
+func busyState(t testing.TB, entries int) (*state, func()) {
 	s := prepared(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	var lease int64
@@ -80,7 +80,7 @@ func TestLargeSnapshotComesBack(t *testing.T) {
 	for range 3 {
 		entry := entryOf(command.Clock{}, &command.Publish{OpHeader: d.op(), Queue: "q", Count: 200, Records: testRecords(200, 4)},
 			&command.Cancel{OpHeader: d.op(), Consumer: 1, Return: true}, &command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 1, CreditMessages: 900})
-		for _, s := range []*State{d.s, c} {
+		for _, s := range []*state{d.s, c} {
 			if _, err := s.Apply(s.Index()+1, entry); err != nil {
 				t.Fatal(err)
 			}
@@ -122,7 +122,7 @@ func TestDiscardedMessagesAreRestored(t *testing.T) {
 		func(j *discarded) { j.reason = discardReasonLast + 1 },
 		func(j *discarded) { j.index = d.s.Index() + 1 },
 	} {
-		p := d.s.Snapshot()
+		p := d.s.Snapshot().(*snapshot)
 		serial, j, _ := p.discarded.Min()
 		bad := *j
 		change(&bad)
@@ -131,7 +131,7 @@ func TestDiscardedMessagesAreRestored(t *testing.T) {
 		if _, err := p.WriteTo(&b); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Restore(&b, nil); !errors.Is(err, ErrSnapshot) {
+		if _, err := restoreState(&b, nil); !errors.Is(err, ErrSnapshot) {
 			t.Errorf("discarded messages with reason %d, entry %d: %v", bad.reason, bad.index, err)
 		}
 	}
@@ -158,7 +158,7 @@ func TestUnfitMessagesAreRefused(t *testing.T) {
 		if _, err := d.s.Snapshot().WriteTo(&b); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Restore(&b, nil); errors.Is(err, ErrSnapshot) != (name != "as it is") {
+		if _, err := restoreState(&b, nil); errors.Is(err, ErrSnapshot) != (name != "as it is") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -175,10 +175,10 @@ func TestDamagedSnapshotsAreRefused(t *testing.T) {
 	for i := range whole {
 		bad := bytes.Clone(whole)
 		bad[i] ^= 0x40
-		if _, err := Restore(bytes.NewReader(bad), nil); !errors.Is(err, ErrSnapshot) {
+		if _, err := restoreState(bytes.NewReader(bad), nil); !errors.Is(err, ErrSnapshot) {
 			t.Fatalf("byte %d changed: %v", i, err)
 		}
-		if _, err := Restore(bytes.NewReader(whole[:i]), nil); !errors.Is(err, ErrSnapshot) {
+		if _, err := restoreState(bytes.NewReader(whole[:i]), nil); !errors.Is(err, ErrSnapshot) {
 			t.Fatalf("cut at byte %d: %v", i, err)
 		}
 	}

@@ -91,7 +91,7 @@ func TestTakesReturnInANewCluster(t *testing.T) {
 	d := newTakeDriver(t, access.User{Name: "a", Consume: []string{"q"}})
 	ack := d.takeAs("a", "q", 60_000)
 	d.s = copyOf(t, d.s)
-	require.NoError(t, StartNewCluster(d.s, d.s.Index(), 1_800_000_000_000))
+	require.NoError(t, d.s.StartNewCluster(d.s.Index(), 1_800_000_000_000))
 	require.EqualValues(t, 4, d.queue("q").Ready)
 	d.requireNoFailures("q")
 	require.Equal(t, api.CodeLeaseLost, d.code(&command.Settle{OpHeader: d.as("a"), Items: ack}))

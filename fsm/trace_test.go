@@ -10,7 +10,7 @@ import (
 
 // TestTrace follows a message from its publish to its dead letter.
 func TestTrace(t *testing.T) {
-	s := New(3)
+	s := newState(3)
 	var got []TraceEvent
 	s.SetTrace(func(e TraceEvent) { got = append(got, e) })
 	session := api.SessionID{7}

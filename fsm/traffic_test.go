@@ -26,7 +26,7 @@ const (
 func recordTraffic(t *testing.T) (logs []recorded.Log) {
 	for seed := range uint64(trafficLogs) {
 		l := recorded.Log{Name: fmt.Sprint("traffic ", seed), Group: 3}
-		x := &traffic{t: t, rng: rand.New(rand.NewPCG(seed, 0)), s: New(l.Group), sent: recordEntry(&l),
+		x := &traffic{t: t, rng: rand.New(rand.NewPCG(seed, 0)), s: newState(l.Group), sent: recordEntry(&l),
 			clock: command.Clock{WallMillis: 1_000_000}, held: map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{}}
 		if seed%2 == 1 {
 			x.s.SetBounds(lowBounds(x.rng))
@@ -49,8 +49,8 @@ func recordTraffic(t *testing.T) (logs []recorded.Log) {
 type traffic struct {
 	t     *testing.T
 	rng   *rand.Rand
-	s     *State
-	sent  func(*State, []byte)
+	s     *state
+	sent  func(*state, []byte)
 	clock command.Clock
 
 	held        map[api.SessionID][]api.SettleItem // deliveries that are not settled yet

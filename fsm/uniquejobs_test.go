@@ -36,8 +36,8 @@ func TestNewClusterKeepsOneMessageOfAJobAndFreesTheIDsOfLostOnes(t *testing.T) {
 	successor, lost := publishJob(d, "q", "a"), publishJob(d, "q", "b")
 
 	s := copyOf(t, d.s)
-	require.NoError(t, StartNewCluster(s, 0, 1_800_000_000_000))
-	require.NoError(t, GiveUp(s, []body.ID{{Index: lost.Index, Position: lost.Position}}))
+	require.NoError(t, s.StartNewCluster(0, 1_800_000_000_000))
+	require.NoError(t, s.GiveUp([]body.ID{{Index: lost.Index, Position: lost.Position}}))
 	q := s.queueNamed("q")
 	idOf := func(text string) messageID {
 		id, _ := jobID(q, &record.Info{Present: 1 << record.TagDedupID, DedupID: []byte(text)})
@@ -71,6 +71,6 @@ func TestRequeueReadsRecordsOnlyForParkedJobs(t *testing.T) {
 	requeue := func(place uint64, m Result) *command.Amend {
 		return &command.Amend{Queue: "q", Action: api.AmendRequeue, Items: []api.AmendItem{{Place: place, Index: m.Index, Position: m.Position}}}
 	}
-	require.Len(t, RecordsToIdentify(&d.s.View, requeue(2, parked)), 1)
-	require.Nil(t, RecordsToIdentify(&d.s.View, requeue(3, ready)))
+	require.Len(t, d.s.RecordsToIdentify(requeue(2, parked)), 1)
+	require.Nil(t, d.s.RecordsToIdentify(requeue(3, ready)))
 }

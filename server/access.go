@@ -95,7 +95,7 @@ func (s *Survivor) keepClosed() error {
 		rules, err = rules.WithExtras(*old.Extras())
 	}
 	if err == nil {
-		fsm.ReplaceAccess(s.replica.State, fsm.Access{Rules: rules, Revoked: rules.Revision()})
+		s.replica.State.ReplaceAccess(fsm.Access{Rules: rules, Revoked: rules.Revision()})
 	}
 	return err
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // same compares all visible parts of a state with the model.
-func same(m *Model, s *fsm.State) error {
+func same(m *Model, s fsm.State) error {
 	if s.Index() != m.index || s.Clock() != m.clock || s.Version() != m.version {
 		return fmt.Errorf("index, clock, version are %d %v %d, want %d %v %d",
 			s.Index(), s.Clock(), s.Version(), m.index, m.clock, m.version)
@@ -41,7 +41,7 @@ func same(m *Model, s *fsm.State) error {
 	return sameSessions(m, s)
 }
 
-func sameQueue(q *queue, got api.QueueInfo, now command.Clock, s *fsm.State) error {
+func sameQueue(q *queue, got api.QueueInfo, now command.Clock, s fsm.State) error {
 	if text := differences(got, q.info(now)); text != "" {
 		return fmt.Errorf("%s\n%s", text, q)
 	}
@@ -73,7 +73,7 @@ func sameQueue(q *queue, got api.QueueInfo, now command.Clock, s *fsm.State) err
 }
 
 // sameTenants compares the weights, page by page.
-func sameTenants(q *queue, s *fsm.State) error {
+func sameTenants(q *queue, s fsm.State) error {
 	var want []api.TenantInfo
 	for _, name := range slices.Sorted(maps.Keys(q.weights)) {
 		if w := q.weight(name); w > 1 {
@@ -94,7 +94,7 @@ func sameTenants(q *queue, s *fsm.State) error {
 	return nil
 }
 
-func sameSessions(m *Model, s *fsm.State) error {
+func sameSessions(m *Model, s fsm.State) error {
 	want := fsm.SessionCounts{Sessions: len(m.sessions)}
 	for _, x := range m.sessions {
 		want.Consumers += len(x.consumers)

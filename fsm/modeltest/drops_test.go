@@ -58,7 +58,7 @@ func (q *queue) conserved() bool {
 
 // checkBooks checks that no message of any queue, also of a deleted one, has vanished, and that the machine
 // has counted the drops of the model. The other numbers of the balance are compared by same.
-func checkBooks(m *Model, s *fsm.State) error {
+func checkBooks(m *Model, s fsm.State) error {
 	for _, q := range m.queuesByID {
 		if !q.conserved() {
 			return fmt.Errorf("queue %s has stored %d messages: %d wait, %d were acked, %d moved and %d dropped",

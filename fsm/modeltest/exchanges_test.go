@@ -183,12 +183,12 @@ func (m *Model) unbind(x *command.Unbind) Outcome {
 }
 
 // sameExchanges compares the exchanges and their bindings, page by page.
-func sameExchanges(m *Model, s *fsm.State) error {
+func sameExchanges(m *Model, s fsm.State) error {
 	want := map[string]api.Exchange{}
 	if maps.Copy(want, m.exchanges); m.version >= 3 {
 		maps.Copy(want, standardExchanges)
 	}
-	exchanges := fsm.ExchangesOf(&s.View)
+	exchanges := s.Exchanges()
 	var names []string
 	var bindings []binding
 	for after, more := "", true; more; {

@@ -16,7 +16,7 @@ var largest = []uint32{api.MaxMessageBytes, 12}
 
 // checkExplanations compares the causes that the state gives for missing deliveries with those of
 // the model. There must be no others.
-func checkExplanations(m *Model, s *fsm.State) error {
+func checkExplanations(m *Model, s fsm.State) error {
 	for i, q := range m.queueList() {
 		largest := largest[i%len(largest)]
 		x, ok := s.Explain(q.name, largest)

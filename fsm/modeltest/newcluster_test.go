@@ -29,8 +29,8 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 		next, again := bounded(h.copied(t, h.state), h.bounds), bounded(h.copied(t, h.state), h.bounds)
 		lastIndex := h.index + uint64(percent(t, "entries of raft"))
 		const now = 1_800_000_000_000
-		for _, s := range []*fsm.State{next, again} {
-			if err := fsm.StartNewCluster(s, lastIndex, now); err != nil {
+		for _, s := range []fsm.State{next, again} {
+			if err := s.StartNewCluster(lastIndex, now); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -135,7 +135,7 @@ func (m *Model) changeOptionsIf(x *command.QueueOptions, first func(*queue) Outc
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
-func sameLabels(q *queue, s *fsm.State) error {
+func sameLabels(q *queue, s fsm.State) error {
 	got, _ := s.QueueOptions(q.name)
 	if len(got.Labels) != len(q.options.labels) || !(options{}).after(api.OptionsChange{Set: got}).equal(q.options) {
 		return fmt.Errorf("options %v, want %v", got, q.options)

@@ -67,8 +67,8 @@ type history struct {
 	cover    *coverage
 	generate *generator
 	model    *Model
-	state    *fsm.State
-	replica  *fsm.State
+	state    fsm.State
+	replica  fsm.State
 	bounds   fsm.Bounds
 	index    uint64
 	clock    command.Clock
@@ -80,7 +80,7 @@ type history struct {
 
 // pinned is a snapshot that is written some entries later.
 type pinned struct {
-	snapshot *fsm.Snapshot
+	snapshot fsm.Snapshot
 	hash     [32]byte
 }
 
@@ -130,7 +130,7 @@ func bounds(t *rapid.T) fsm.Bounds {
 	}
 }
 
-func bounded(s *fsm.State, b fsm.Bounds) *fsm.State {
+func bounded(s fsm.State, b fsm.Bounds) fsm.State {
 	s.SetBounds(b)
 	return s
 }
@@ -173,7 +173,7 @@ func (h *history) apply(t *rapid.T, commands []Command) {
 
 // compare compares all visible parts of the state.
 func (h *history) compare(t *rapid.T) {
-	for _, check := range []func(*Model, *fsm.State) error{same, checkBooks, checkDeadlines, checkExplanations} {
+	for _, check := range []func(*Model, fsm.State) error{same, checkBooks, checkDeadlines, checkExplanations} {
 		if err := check(h.model, h.state); err != nil {
 			t.Fatalf("after entry %d: %v\n%s", h.index, err, h.lastEntries())
 		}
@@ -257,7 +257,7 @@ func (h *history) fallBehind(t *rapid.T) {
 	for range behindFor {
 		other := bounded(h.copied(t, s), low)
 		entry := h.entryWithoutModel(t, clock)
-		for _, x := range []*fsm.State{s, other} {
+		for _, x := range []fsm.State{s, other} {
 			if _, err := x.Apply(x.Index()+1, bytes.Clone(entry)); err != nil {
 				t.Fatalf("behind, entry %d: %v", x.Index()+1, err)
 			}
@@ -307,7 +307,7 @@ func (h *history) unpin(t *rapid.T) {
 }
 
 // restored returns a state that is restored from a snapshot of s.
-func (h *history) restored(t *rapid.T, s *fsm.State) *fsm.State {
+func (h *history) restored(t *rapid.T, s fsm.State) fsm.State {
 	h.cover.seen["restored from a snapshot"]++
 	h.cover.see(h.model.hasDiscardedSubqueues(), "restored with discarded subqueues")
 	back := h.copied(t, s)
@@ -315,7 +315,7 @@ func (h *history) restored(t *rapid.T, s *fsm.State) *fsm.State {
 	return bounded(back, h.bounds)
 }
 
-func (h *history) copied(t *rapid.T, s *fsm.State) *fsm.State {
+func (h *history) copied(t *rapid.T, s fsm.State) fsm.State {
 	segments, err := s.Bodies().View().Save(&h.files, body.SegmentMax, func(g *body.Segment, from, until uint64) error {
 		err := s.Bodies().Adopt(g, from, until)
 		for s.Bodies().Move(10) {
@@ -343,7 +343,7 @@ func (h *history) copied(t *rapid.T, s *fsm.State) *fsm.State {
 	return back
 }
 
-func sameHash(t *rapid.T, a, b *fsm.State, what string) {
+func sameHash(t *rapid.T, a, b fsm.State, what string) {
 	if x, y := a.Hash(), b.Hash(); x != y || a.Digest() != b.Digest() {
 		t.Fatalf("%s at %d: hash %x, want %x; digest %x, want %x", what, a.Index(), y[:4], x[:4], b.Digest(), a.Digest())
 	}

@@ -195,8 +195,8 @@ func (m *Model) tickSchedule(t command.Tick, position uint32) (v api.Verdict) {
 	return v
 }
 
-func sameSchedules(m *Model, s *fsm.State) error {
-	all := fsm.SchedulesOf(&s.View)
+func sameSchedules(m *Model, s fsm.State) error {
+	all := s.Schedules()
 	if all.Count() != len(m.schedules) {
 		return fmt.Errorf("%d schedules, want %d", all.Count(), len(m.schedules))
 	}

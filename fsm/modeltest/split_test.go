@@ -22,9 +22,9 @@ func TestPartsOfASplitAddUp(t *testing.T) {
 		for range entries / 4 {
 			h.step(t)
 		}
-		prepared := func() *fsm.State {
+		prepared := func() fsm.State {
 			s := bounded(h.copied(t, h.state), h.bounds)
-			require.NoError(t, fsm.PrepareSplit(s))
+			require.NoError(t, s.PrepareSplit())
 			return s
 		}
 		whole := prepared()
@@ -32,18 +32,18 @@ func TestPartsOfASplitAddUp(t *testing.T) {
 		var names []string
 		for _, shard := range l.Shards {
 			part := prepared()
-			require.NoError(t, fsm.KeepShard(part, l, shard.Group))
+			require.NoError(t, part.KeepShard(l, shard.Group))
 			part = h.copied(t, part)
 			names = append(names, part.Names()...)
 			require.Equal(t, whole.HashOf(func(name string) bool { return l.Owner(name) == shard.Group }), part.HashOf(func(string) bool { return true }))
-			require.NoError(t, fsm.StartNewCluster(part, 0, 1_800_000_000_000))
+			require.NoError(t, part.StartNewCluster(0, 1_800_000_000_000))
 		}
 		require.ElementsMatch(t, whole.Names(), names)
 	})
 }
 
 // layoutKeepingTies gives some names of a state to a new shard, with all that are tied to them.
-func layoutKeepingTies(t *rapid.T, s *fsm.State) *layout.Layout {
+func layoutKeepingTies(t *rapid.T, s fsm.State) *layout.Layout {
 	l := layout.None().Edit()
 	l.Nodes, l.NextGroup, l.Shards = []layout.Node{{Name: "n", Folder: "f"}}, group+1, nil
 	for _, g := range []uint32{route.Main, group} {

@@ -7,7 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-func sameTopics(m *Model, s *fsm.State) error {
+func sameTopics(m *Model, s fsm.State) error {
 	page, more := s.Topics("", "", api.MaxTopics)
 	if len(page) != len(m.topics) || more {
 		return fmt.Errorf("%d topics, want %d", len(page), len(m.topics))
@@ -27,7 +27,7 @@ func sameTopics(m *Model, s *fsm.State) error {
 	return nil
 }
 
-func sameSubscriptions(m *Model, t *topic, s *fsm.State) error {
+func sameSubscriptions(m *Model, t *topic, s fsm.State) error {
 	want := m.subscriptions(t)
 	page, more, ok := s.Subscriptions(t.name, 0, api.MaxSubscriptions)
 	if len(page) != len(want) || more || !ok {

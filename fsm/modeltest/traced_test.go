@@ -17,7 +17,7 @@ func (h *history) trace() {
 	h.traced.follow(h.replica)
 }
 
-func (x *traced) follow(replica *fsm.State) {
+func (x *traced) follow(replica fsm.State) {
 	replica.SetTrace(func(e fsm.TraceEvent) { x.replica = append(x.replica, e) })
 }
 

@@ -8,7 +8,7 @@ import (
 
 // checkDeadlines checks that the state asks for an entry in time for the next deadline of the model,
 // and for none if the model has no deadline.
-func checkDeadlines(m *Model, s *fsm.State) error {
+func checkDeadlines(m *Model, s fsm.State) error {
 	lease, needs := m.waitsForLease()
 	at, ok := s.NextDeadline()
 	if wall := m.waitsFor(true); !inTime(at.WallMillis, wall, m.clock.WallMillis) {
