@@ -2,7 +2,7 @@ package broker
 
 import (
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/internal/limit"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
-	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )

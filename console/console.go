@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door/webhost"
+	"github.com/ferrymq/ferrymq/internal/sys/webhost"
 )
 
 // Path is where the console is served.

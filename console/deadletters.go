@@ -7,7 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

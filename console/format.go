@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"

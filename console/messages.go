@@ -20,9 +20,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	views "github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
-	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/messageform"
-	"github.com/ferrymq/ferrymq/internal/receivers"
+	"github.com/ferrymq/ferrymq/internal/admin/receivers"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
-	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

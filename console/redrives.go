@@ -12,8 +12,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/letters"
-	views "github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	views "github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

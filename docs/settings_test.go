@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
 // TestEveryQueueSettingHasOneRow compares the rows of queue-settings.md with the table of package settings.

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"github.com/ferrymq/ferrymq/internal/limit"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
-	"github.com/ferrymq/ferrymq/internal/logentry"
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logentry"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 )
 
 // logFiles keeps every file of the nodes' logs open, so that it can be read after its node has

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 func TestNodeWithUsersIsOpenWhileItAcceptsPlainLinksWithoutAKey(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/budget"
-	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/httpapi"
 	"github.com/ferrymq/ferrymq/protocols/management"
 	"github.com/ferrymq/ferrymq/protocols/sqs"

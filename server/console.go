@@ -10,7 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

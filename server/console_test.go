@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // consoleNode is a node with a web console.

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 func TestDiskSpace(t *testing.T) {

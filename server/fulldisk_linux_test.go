@@ -21,10 +21,10 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
 	"github.com/ferrymq/ferrymq/internal/testkit/smalldisk"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // smallCluster has nodes with default settings, each on a disk of its own.

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"

@@ -12,7 +12,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // Bounds of the cluster key's file.

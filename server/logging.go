@@ -4,7 +4,7 @@ import (
 	"io"
 	"log/slog"
 
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // NewLogger returns the log of a node, which the libraries use as well.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // heap reports the live data also when only heap itself runs the collector, and the limit

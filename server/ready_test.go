@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 // readyLines collects the lines of a JSON log that say that the node is ready.

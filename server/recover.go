@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

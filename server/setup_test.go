@@ -15,11 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
 	"github.com/ferrymq/ferrymq/server"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

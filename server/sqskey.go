@@ -10,7 +10,7 @@ import (
 	"io/fs"
 
 	"github.com/ferrymq/ferrymq/broker"
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )

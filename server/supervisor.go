@@ -18,9 +18,9 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/internal/budget"
-	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/protocols/amqp"
+	"github.com/ferrymq/ferrymq/protocols/door"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/calendar"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
-	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
 // maxListedKeys is the largest number of keys that a mistake lists.

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/server/secure"
 )
 
 func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 

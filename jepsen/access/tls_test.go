@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/companyca"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )

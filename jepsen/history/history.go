@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 )
 
 // Kind of an operation.

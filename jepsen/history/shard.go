@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 )
 
 // Shard is a shard of a run's cluster. All queues of a workload are in one shard.

@@ -1,7 +1,7 @@
 package logcheck
 
 import (
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 

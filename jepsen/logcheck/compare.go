@@ -3,7 +3,7 @@ package logcheck
 import (
 	"fmt"
 
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/transport/api"

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

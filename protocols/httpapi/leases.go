@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // maxWait is the longest wait of a take.

@@ -468,7 +468,7 @@ components:
   schemas:
     # Requests
 
-    # describeSettings adds the rows of internal/settings to TopicSettings, SubscriptionSettings, QueueSettings and Queue.
+    # describeSettings adds the rows of internal/admin/settings to TopicSettings, SubscriptionSettings, QueueSettings and Queue.
     TopicSettings:
       type: object
       additionalProperties: false

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 type mistake struct{ input, message string }

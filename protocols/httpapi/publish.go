@@ -9,10 +9,10 @@ import (
 	"sync"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/receivers"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/receivers"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // The fields of a message.

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // readQuery adds the parameters of a URL to v. It stops at the first mistake, so it keeps no more

@@ -11,9 +11,9 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/letters"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

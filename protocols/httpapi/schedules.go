@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // The bodies that create and change queues, topics and subscriptions.

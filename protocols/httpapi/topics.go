@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 func createTopic(c *call) error {

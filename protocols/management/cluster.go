@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/transport/access"
 )

@@ -4,9 +4,9 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // prefix begins the path of every route.

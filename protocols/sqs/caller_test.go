@@ -19,8 +19,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/door/sigv4"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/protocols/door/sigv4"
 )
 
 // object has parameters or results as the JSON form names them.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/door/sigv4"
+	"github.com/ferrymq/ferrymq/protocols/door"
+	"github.com/ferrymq/ferrymq/protocols/door/sigv4"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 

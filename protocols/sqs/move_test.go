@@ -15,8 +15,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/sqs"
 	"github.com/ferrymq/ferrymq/transport/access"
 )

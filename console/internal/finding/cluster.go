@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
-	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
 )

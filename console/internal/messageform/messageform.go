@@ -10,7 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
 )
 
 const (

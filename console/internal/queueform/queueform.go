@@ -12,7 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
 // emptyText stands for the default exchange and the empty key, because an empty field means none.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
 // sent returns what a browser sends for a form that nobody has touched.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/health"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // Node is a server of the cluster.

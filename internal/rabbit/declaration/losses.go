@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

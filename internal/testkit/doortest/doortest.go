@@ -19,11 +19,11 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
 	"github.com/ferrymq/ferrymq/server"
+	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )

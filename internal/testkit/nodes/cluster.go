@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/server/secure"
 )
 
 // Options of a cluster of processes. Binary is required.

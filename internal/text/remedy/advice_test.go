@@ -94,8 +94,8 @@ func linesOf(t *testing.T, pattern, prefix string) (all []advice) {
 
 // adviceOfProgram returns the texts in the source code: errors, log lines, findings and explanations.
 func adviceOfProgram(t *testing.T) (all []advice) {
-	for _, dir := range []string{"broker", "client", "cluster", "cmd", "console", "design", "fsm", "internal/config", "internal/door",
-		"internal/health", "internal/secure", "protocols", "server", "transport"} {
+	for _, dir := range []string{"broker", "client", "cluster", "cmd", "console", "design", "fsm", "server/config", "protocols/door",
+		"internal/admin/health", "server/secure", "protocols", "server", "transport"} {
 		require.NoError(t, filepath.WalkDir(filepath.Join(root, dir), func(file string, _ fs.DirEntry, err error) error {
 			lesson := strings.HasSuffix(filepath.ToSlash(file), "design/patterns.go") // examples of features, with queues of their own
 			if err != nil || lesson || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") || strings.Contains(file, "testdata") {

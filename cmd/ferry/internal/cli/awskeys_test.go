@@ -12,10 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/door/sigv4"
-	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/protocols/door/sigv4"
+	"github.com/ferrymq/ferrymq/server/secure"
 )
 
 // createSigned creates a queue through the SQS door, and returns the status and the body of the answer.

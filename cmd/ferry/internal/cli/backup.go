@@ -20,9 +20,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // A backup of four nodes with several shards and a memory queue is made under load, and restored on one

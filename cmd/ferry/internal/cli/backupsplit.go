@@ -13,7 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/split"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 func (a *app) backupSplit() *cobra.Command {

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 const (

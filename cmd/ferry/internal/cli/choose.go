@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/design"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 func (a *app) choose() *cobra.Command {

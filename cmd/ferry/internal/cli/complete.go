@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
 const (

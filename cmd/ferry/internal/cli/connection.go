@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // cronCommands are the commands below `ferry cron`. cronflags.go has the flags that define a schedule,

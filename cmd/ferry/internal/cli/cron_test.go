@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 func shownSchedule(x exchangeRig, name string) (s view.Schedule) {

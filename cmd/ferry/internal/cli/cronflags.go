@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
 	"github.com/ferrymq/ferrymq/internal/calendar"
 )
 

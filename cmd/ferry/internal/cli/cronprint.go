@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // printSchedules prints a table, and below it why schedules are stopped or refused.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
 	fieldtable "github.com/ferrymq/ferrymq/transport/table"

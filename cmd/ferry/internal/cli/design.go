@@ -16,8 +16,8 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/load"
 	"github.com/ferrymq/ferrymq/design"
-	"github.com/ferrymq/ferrymq/internal/settings"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/design"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 var shopFlags = []string{"--rate", "200", "--peak", "1000/10m", "--size", "2KiB", "--handler", "80ms", "--dedup-window", "10m"}

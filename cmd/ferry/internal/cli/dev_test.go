@@ -18,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // devServer runs `ferry dev` until the test ends.

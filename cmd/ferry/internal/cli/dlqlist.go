@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

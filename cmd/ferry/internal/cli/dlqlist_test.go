@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/server"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 func (a *app) doctor() *cobra.Command {

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 const (

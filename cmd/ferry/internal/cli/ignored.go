@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/receivers"
+	"github.com/ferrymq/ferrymq/internal/admin/receivers"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -11,7 +11,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/internal/settings"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // printQueue prints the contents, counters and settings of a queue.

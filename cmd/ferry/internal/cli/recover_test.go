@@ -18,8 +18,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // member is a node of a cluster of processes.

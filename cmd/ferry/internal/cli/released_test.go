@@ -21,10 +21,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	machine "github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // recording is a cluster with what a released build has recorded.

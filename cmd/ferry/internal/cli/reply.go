@@ -9,8 +9,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
-	"github.com/ferrymq/ferrymq/internal/letters"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // replyFlags are the flags of `ferry reply`.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/attribute"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/attribute"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // requestSlack is the time after a request's deadline in which the cluster can

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/secure"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )

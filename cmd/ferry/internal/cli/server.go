@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/server"
+	"github.com/ferrymq/ferrymq/server/config"
 )
 
 func (a *app) server() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/health"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // withoutLeaderTimeout limits the question to the connected node after no leader has answered.

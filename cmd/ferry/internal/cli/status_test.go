@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 

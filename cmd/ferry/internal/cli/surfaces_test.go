@@ -23,7 +23,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	machine "github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

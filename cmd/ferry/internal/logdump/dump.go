@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/internal/logentry"
+	"github.com/ferrymq/ferrymq/internal/logs/logentry"
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"

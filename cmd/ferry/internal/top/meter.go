@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // meter makes frames of samples. The zero value has seen no sample.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 const (

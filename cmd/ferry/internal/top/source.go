@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // Sample is what a cluster has answered at one time.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
 
 // Options choose the queues, their order and the interval.

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/load"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/timers"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

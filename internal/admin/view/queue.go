@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 // Queue is the JSON of a queue.

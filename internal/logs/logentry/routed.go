@@ -1,7 +1,7 @@
 package logentry
 
 import (
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )

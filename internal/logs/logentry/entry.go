@@ -15,7 +15,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

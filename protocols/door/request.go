@@ -11,7 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
-	"github.com/ferrymq/ferrymq/internal/door/webhost"
+	"github.com/ferrymq/ferrymq/internal/sys/webhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/wire"

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
