@@ -5,7 +5,7 @@
 #   docker compose up -d          (or docker-compose up -d)
 #   FERRY_CREDENTIALS=secure/admin.cred bin/ferry cluster status
 #
-# Each node gets only its own folder of ./secure. Clients on this machine connect to
+# Each node gets only its own directory of ./secure. Clients on this machine connect to
 # 127.0.0.1; the nodes connect to each other by the names below. The nodes share this
 # machine's memory; a container with a mem_limit needs no --memory-limit.
 # docs/operating.md has more, and the form without TLS and users.

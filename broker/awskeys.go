@@ -24,7 +24,7 @@ type Signature struct {
 }
 
 func errNoSQSKey(node string) error {
-	return fmt.Errorf("node %s has no SQS key: give all nodes the same --sqs-key-file, or sqs.key in the folder of --secure", node)
+	return fmt.Errorf("node %s has no SQS key: give all nodes the same --sqs-key-file, or sqs.key in the directory of --secure", node)
 }
 
 // verifySignature is like loginFailures.verify, for a signature. But a right signature always passes: SQS

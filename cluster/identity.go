@@ -288,7 +288,7 @@ func openIdentity(o NodeOptions) (*identity, error) {
 	case id.Removed:
 		return nil, ErrRemoved
 	case id.Name != o.Name:
-		return nil, fmt.Errorf("cluster: the data folder belongs to node %q, but this node is %q", id.Name, o.Name)
+		return nil, fmt.Errorf("cluster: the data directory belongs to node %q, but this node is %q", id.Name, o.Name)
 	case id.Rebuild != "":
 		o.Logger.Warn("wiping this node's replicas to rebuild them", "reason", id.Rebuild, "old_server_id", id.ServerID)
 		return x, x.wipeNode(o.WipeStores)

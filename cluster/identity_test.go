@@ -109,7 +109,7 @@ func TestServerIDs(t *testing.T) {
 		folder := newServerID(name)
 		for _, id := range []string{folder, newReplicaID(folder)} {
 			if nodeOf(raftID(id)) != name || folderOf(id) != folder {
-				t.Errorf("%s is of node %s and folder %s", id, nodeOf(raftID(id)), folderOf(id))
+				t.Errorf("%s is of node %s and directory %s", id, nodeOf(raftID(id)), folderOf(id))
 			}
 		}
 	}

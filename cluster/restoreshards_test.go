@@ -62,7 +62,7 @@ func (s *nodeSim) requireRestored(from savedCluster) {
 	defer func() {
 		for _, h := range s.hosts {
 			_, _, aside := h.more.count()
-			require.Zero(s.t, aside, "node %s keeps old folders", h.name)
+			require.Zero(s.t, aside, "node %s keeps old directories", h.name)
 		}
 	}()
 	s.t.Helper()

@@ -123,7 +123,7 @@ func TestShardIsCreatedAssignedAndDeleted(t *testing.T) {
 		s.stop(s.hosts["c"])
 		s.mustChange(transport.ControlDeleteShard, transport.ShardChange{Shard: "billing"})
 		s.start(s.hosts["c"])
-		s.await(10*time.Second, "all folders are deleted", func() bool {
+		s.await(10*time.Second, "all directories are deleted", func() bool {
 			for _, h := range s.hosts {
 				if replicas, sources, _ := h.more.count(); replicas+sources > 0 || h.id.get().Founded[1] > 0 {
 					return false

@@ -449,7 +449,7 @@ func (o Options) Validate() error {
 		}
 	}
 	bad(o.Binary != "", "no program to test is named")
-	bad(o.Dir != "", "no folder for the report is named")
+	bad(o.Dir != "", "no directory for the report is named")
 	bad(o.Time == 0 || o.Time >= timeMin && o.Time <= timeMax, "the time of a run is %v, not %v to %v", o.Time, timeMin, timeMax)
 	bad(o.Rate > 0 && o.Rate <= rateMax, "the rate is %g, not above 0 and up to %g", o.Rate, float64(rateMax))
 	bad(o.Rounds >= 1 && o.Rounds <= roundsMax, "there are %d rounds, not 1 to %d", o.Rounds, roundsMax)

@@ -14,7 +14,7 @@ func logOldFolders(data string, known []string, log *slog.Logger) []string {
 	for _, old := range olds {
 		if !slices.Contains(known, old) {
 			log.Warn("data from before a rebuild or a recovery is kept, and the node does not need it", "folder", old, "bytes", store.Size(old),
-				"remedy", "when all nodes are healthy and you miss no message, delete the folder: what only this copy has is lost")
+				"remedy", "when all nodes are healthy and you miss no message, delete the directory: what only this copy has is lost")
 		}
 	}
 	return olds

@@ -84,7 +84,7 @@ func newSurvivor(data string) (*Survivor, error) {
 	s := &Survivor{conf: &config.Config{Data: data}, catalog: fsm.EmptyCatalog()}
 	switch info, err := os.Stat(meta(s.conf).Path); {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: %s is not the data folder of a node", ErrNothingToRecover, data)
+		return nil, fmt.Errorf("%w: %s is not the data directory of a node", ErrNothingToRecover, data)
 	case err == nil && ownedByOther(info):
 		return nil, fmt.Errorf("%s belongs to another user, whose node could not read the new files: run this as that user, for example with runuser", data)
 	}
@@ -111,8 +111,8 @@ func (s *Survivor) openWith(ctx context.Context, also []string) error {
 		case other.Cluster != s.Cluster:
 			return fmt.Errorf("%s belongs to cluster %s, not to %s", other.conf.Data, other.Cluster, s.Cluster)
 		case newer.replica.Lacks(older.replica):
-			return fmt.Errorf("node %s has confirmed entries that node %s lacks, so one of them has run with an outdated folder: "+
-				"recover from the folder that was not replaced, and name the other node with --lost, not with --also. What only that node has is lost", older.Node, newer.Node)
+			return fmt.Errorf("node %s has confirmed entries that node %s lacks, so one of them has run with an outdated directory: "+
+				"recover from the directory that was not replaced, and name the other node with --lost, not with --also. What only that node has is lost", older.Node, newer.Node)
 		case newer == other:
 			return fmt.Errorf("node %s has newer data than node %s: recover with --data %s --also %s", other.Node, s.Node, other.conf.Data, s.conf.Data)
 		}
@@ -135,9 +135,9 @@ func (s *Survivor) addFolder(ctx context.Context, data string) error {
 	}
 	switch {
 	case other.hasFolderOf(s):
-		return errors.New("this is the folder of --data: name only the folders of other nodes")
+		return errors.New("this is the directory of --data: name only the directories of other nodes")
 	case slices.ContainsFunc(s.also, other.hasFolderOf):
-		return errors.New("this folder is named twice")
+		return errors.New("this directory is named twice")
 	}
 	s.also = append(s.also, other)
 	switch err = other.open(ctx); {

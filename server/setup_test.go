@@ -181,7 +181,7 @@ func TestDefinitionsThatCannotBeAppliedFailTheStart(t *testing.T) {
 	rabbit := func(list string) string { return definitionsFile(t, `{"rabbit_version":"3.10.8",`+list+`}`) }
 	for cause, file := range map[string]string{
 		"no such file":            filepath.Join(t.TempDir(), "missing"),
-		"is a folder":             t.TempDir(),
+		"is a directory":          t.TempDir(),
 		`unknown key "tll"`:       definitionsFile(t, "queues: [{name: a, tll: 1h}]"),
 		"stream":                  rabbit(`"queues":[{"name":"log","vhost":"/","durable":true,"arguments":{"x-queue-type":"stream"}}]`),
 		"FERRY_PASSWORD":          rabbit(`"users":[{"name":"guest","password":"changed"}]`),

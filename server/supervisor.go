@@ -88,7 +88,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	if errors.Is(err, store.ErrLocked) {
 		return nil, fmt.Errorf("%w: %s", ErrLocked, c.Data)
 	} else if err != nil {
-		return nil, fmt.Errorf("data folder: %w", err)
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
@@ -98,7 +98,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 		s.reserve = store.OpenReserve(c.Data)
 	}
 	if err := s.reserve.Retry(func() error { return finishRecovery(c) }); err != nil {
-		return nil, errors.Join(fmt.Errorf("data folder: %w", err), s.leaveFolder())
+		return nil, errors.Join(fmt.Errorf("data directory: %w", err), s.leaveFolder())
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
@@ -151,7 +151,7 @@ func (s *Supervisor) leaveFolder() error {
 func (s *Supervisor) open() (*node, error) {
 	n, err := startNode(s.conf, s.security, s.setup, s.reserve, s.budget, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
-		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
+		s.log.Error("this replica moves its state to another directory and joins the cluster again", "error", err)
 		if err := s.reserve.Retry(func() error { return markRebuild(s.conf, err) }); err != nil {
 			return nil, err
 		}

@@ -150,7 +150,7 @@ func (s *Store) openMarkFile() (*slots, mark, error) {
 		return nil, mark{}, fmt.Errorf("%w: %s exists, but the watermark is missing", ErrDataLost, found)
 	}
 	if s.opts.Existing {
-		return nil, mark{}, fmt.Errorf("%w: the folder is empty, but had data", ErrDataLost)
+		return nil, mark{}, fmt.Errorf("%w: the directory is empty, but had data", ErrDataLost)
 	}
 	if f, err = s.disk.MakeMark(firstSlots()); err != nil {
 		return nil, mark{}, err

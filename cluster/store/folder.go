@@ -24,7 +24,7 @@ import (
 func syncDir(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
-		return fmt.Errorf("fsync folder: %w", err)
+		return fmt.Errorf("fsync directory: %w", err)
 	}
 	err = f.Sync()
 	return errors.Join(err, f.Close())
@@ -36,7 +36,7 @@ func makeDir(dir string, sync func(string) error) error {
 	dir = filepath.Clean(dir)
 	if info, err := os.Stat(dir); err == nil {
 		if !info.IsDir() {
-			return fmt.Errorf("make folder %s: a file is in its place", dir)
+			return fmt.Errorf("make directory %s: a file is in its place", dir)
 		}
 		return nil
 	} else if !errors.Is(err, fs.ErrNotExist) {

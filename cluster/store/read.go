@@ -22,7 +22,7 @@ import (
 )
 
 // ErrNoLog means that the folder has no log of a group.
-var ErrNoLog = errors.New("folder has no log")
+var ErrNoLog = errors.New("directory has no log")
 
 // ReadLog calls f with the log entries from to to in the folder of a group; if to is 0,
 // it reads up to the end. It is for tools that inspect a stopped replica, and never

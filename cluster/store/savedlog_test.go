@@ -151,7 +151,7 @@ type steppedDisk struct {
 func openStepped(t *testing.T, o Options, before func(step string) error) (*Store, error) {
 	o.hooks.syncDir = func(dir string) error {
 		if filepath.Base(dir) == memoryFolder {
-			if err := before("fsync folder"); err != nil {
+			if err := before("fsync directory"); err != nil {
 				return err
 			}
 		}
@@ -228,8 +228,8 @@ func TestCrashAtAnyStepLeavesTheWholeLogOrNone(t *testing.T) {
 		require.NoError(t, s.Close())
 		outcomes = append(outcomes, k.step+": whole")
 	}
-	require.Equal(t, []string{"fsync folder: whole", "delete: whole", "fsync folder: crashed",
-		"create: crashed", "write: crashed", "write: crashed", "commit: crashed", "fsync folder: whole"}, outcomes)
+	require.Equal(t, []string{"fsync directory: whole", "delete: whole", "fsync directory: crashed",
+		"create: crashed", "write: crashed", "write: crashed", "commit: crashed", "fsync directory: whole"}, outcomes)
 }
 
 func TestFailedStartKeepsTheLog(t *testing.T) {

@@ -433,10 +433,10 @@ var (
 	ErrNotFound = errors.New("not found")
 
 	// ErrLocked means that another process uses the folder.
-	ErrLocked = errors.New("folder is locked")
+	ErrLocked = errors.New("directory is locked")
 
 	// ErrLogStore means that the folder has the log of another log store.
-	ErrLogStore = errors.New("folder has the log of another log store")
+	ErrLogStore = errors.New("directory has the log of another log store")
 
 	// ErrVoteOrder means that raft stored the candidate of a vote before the term.
 	ErrVoteOrder = errors.New("candidate of a vote without its term")

@@ -121,7 +121,7 @@ func (g *Segment) Reader() io.Reader {
 	return &pieces{next: func() ([][]byte, error) {
 		switch {
 		case g.standIn != nil:
-			return nil, fmt.Errorf("copy of a file that is not mended yet: %w", g.Damage())
+			return nil, fmt.Errorf("copy of a file that is not repaired yet: %w", g.Damage())
 		case s == nil:
 			s = newScan([]*stored{allLive(g)}, 0, moveAll)
 			return [][]byte{appendHead(nil, g.magic)}, nil

@@ -81,7 +81,7 @@ func (c Resources) Check(run *history.Run) Verdict {
 		}
 	}
 	v.Saw("nodes measured", measured, c.Nodes)
-	v.Saw("folders examined", examined, c.Nodes)
+	v.Saw("directories examined", examined, c.Nodes)
 	v.Saw("nodes started", started, c.Nodes)
 	v.Saw("disks", disks, c.Nodes*c.Rests)
 	return v.Done()

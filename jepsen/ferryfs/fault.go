@@ -36,7 +36,7 @@ const (
 
 var faultNames = [faultCount]string{
 	"fsync EIO", "write EIO", "read EIO", "no space", "slow fsync", "hanging fsync",
-	"dropped fsync", "dropped folder fsync",
+	"dropped fsync", "dropped directory fsync",
 }
 
 func (f Fault) String() string {

@@ -79,7 +79,7 @@ func (j *journal) open(o Options, c *counts) error {
 func openFolder(path string) (int, error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return -1, fmt.Errorf("open folder %s: %w", path, err)
+		return -1, fmt.Errorf("open directory %s: %w", path, err)
 	}
 	return fd, nil
 }

@@ -103,11 +103,11 @@ func TestPowerLoss(t *testing.T) {
 			require.NoError(t, os.Rename(f.at("x"), f.at("d/b")))
 			require.NoError(t, os.Remove(f.at("a")))
 		}, durable},
-		"rename to another folder, one synced": {func(t *testing.T, f *FS) {
+		"rename to another directory, one synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.Rename(f.at("a"), f.at("d/a")))
 			syncFolder(t, f, "d")
 		}, files{"a": "one", "d/": "", "d/a": "one", "d/b": "two"}},
-		"rename to another folder, the other synced": {func(t *testing.T, f *FS) {
+		"rename to another directory, the other synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.Rename(f.at("a"), f.at("d/a")))
 			syncFolder(t, f, ".")
 		}, files{"d/": "", "d/b": "two"}},
@@ -120,36 +120,36 @@ func TestPowerLoss(t *testing.T) {
 			require.NoError(t, os.Remove(f.at("a")))
 			syncFolder(t, f, ".")
 		}, files{"l": "one", "d/": "", "d/b": "two"}},
-		"make folders": {func(t *testing.T, f *FS) {
+		"make directories": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.MkdirAll(f.at("e/e"), 0o755))
 			put(t, f, "e/e/f", "deep", true, true)
 			syncFolder(t, f, "e")
 		}, durable},
-		"make folders, top synced": {func(t *testing.T, f *FS) {
+		"make directories, top synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.MkdirAll(f.at("e/e"), 0o755))
 			put(t, f, "e/e/f", "deep", true, true)
 			syncFolder(t, f, ".")
 		}, files{"a": "one", "d/": "", "d/b": "two", "e/": ""}},
-		"remove a folder": {func(t *testing.T, f *FS) {
+		"remove a directory": {func(t *testing.T, f *FS) {
 			require.ErrorIs(t, os.Remove(f.at("d")), syscall.ENOTEMPTY)
 			require.NoError(t, os.RemoveAll(f.at("d")))
 		}, durable},
-		"remove a folder, inside synced": {func(t *testing.T, f *FS) {
+		"remove a directory, inside synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.Remove(f.at("d/b")))
 			syncFolder(t, f, "d")
 			require.NoError(t, os.Remove(f.at("d")))
 		}, files{"a": "one", "d/": ""}},
-		"remove a folder, synced": {func(t *testing.T, f *FS) {
+		"remove a directory, synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.RemoveAll(f.at("d")))
 			syncFolder(t, f, ".")
 		}, files{"a": "one"}},
-		"rename a folder and write in it": {func(t *testing.T, f *FS) {
+		"rename a directory and write in it": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.Rename(f.at("d"), f.at("d.old")))
 			put(t, f, "d.old/c", "new", true, true)
 			require.NoError(t, os.Mkdir(f.at("d"), 0o755))
 			put(t, f, "d/b", "of another", true, true)
 		}, files{"a": "one", "d/": "", "d/b": "two", "d/c": "new"}},
-		"rename a folder, synced": {func(t *testing.T, f *FS) {
+		"rename a directory, synced": {func(t *testing.T, f *FS) {
 			require.NoError(t, os.Rename(f.at("d"), f.at("d.old")))
 			put(t, f, "d.old/c", "new", true, false)
 			syncFolder(t, f, ".")

@@ -205,7 +205,7 @@ func (o Options) Validate() error {
 		if info, err := os.Stat(dir); err != nil {
 			errs = append(errs, err)
 		} else if !info.IsDir() {
-			errs = append(errs, fmt.Errorf("%s is no folder", dir))
+			errs = append(errs, fmt.Errorf("%s is no directory", dir))
 		}
 	}
 	for _, pair := range [][2]string{

@@ -34,7 +34,7 @@ func (c *Config) useSecureFolder() error {
 	}
 	role, err := certs.ReadRole(c.TLSCert)
 	if err != nil {
-		return fmt.Errorf("--secure: want the folder of one node from ferry secure init, such as secure/n1: %w", err)
+		return fmt.Errorf("--secure: want the directory of one node from ferry secure init, such as secure/n1: %w", err)
 	}
 	c.Node = role.Name
 	return nil

@@ -28,7 +28,7 @@ func TestSecureFolderSetsWhatWasNotGiven(t *testing.T) {
 
 func TestIncompleteSecuritySettingsAreNamed(t *testing.T) {
 	for args, want := range map[string]string{
-		"--secure nowhere":          "--secure: want the folder of one node",
+		"--secure nowhere":          "--secure: want the directory of one node",
 		"--tls-cert a --tls-key b":  "--tls-ca: required",
 		"--tls require":             "--tls: needs --secure",
 		"--secure nowhere --tls on": `--tls: "on" is none of`,

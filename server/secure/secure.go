@@ -67,7 +67,7 @@ type file struct {
 // means certs.DefaultValidity, also for the other methods.
 func (f Folder) Init(nodes []Node, validity time.Duration) error {
 	if entries, _ := os.ReadDir(string(f)); len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: use another folder, or `ferry secure cert` to add a node or renew a certificate", f)
+		return fmt.Errorf("%s is not empty: use another directory, or `ferry secure cert` to add a node or renew a certificate", f)
 	}
 	ca, err := certs.NewAuthority()
 	if err != nil {
@@ -180,7 +180,7 @@ func exists(path string) bool {
 func (f Folder) nodeFiles(ca *certs.Authority, n Node, validity time.Duration) ([]file, error) {
 	switch name := strings.ToLower(n.Name); {
 	case name == access.AdminUser, name == certs.CAFile, name == certs.CAKeyFile, strings.HasSuffix(name, credentialsSuffix):
-		return nil, fmt.Errorf("a node cannot be named %s: the folder uses this name", n.Name)
+		return nil, fmt.Errorf("a node cannot be named %s: the directory uses this name", n.Name)
 	case len(n.Hosts) == 0:
 		return nil, fmt.Errorf("node %s has no host: write %[1]s=HOST", n.Name)
 	}
@@ -271,7 +271,7 @@ func (f Folder) authority() (*certs.Authority, error) {
 	cert, certErr := certs.ReadFile(f.CA())
 	key, keyErr := certs.ReadFile(f.CAKey())
 	if err := cmp.Or(certErr, keyErr); err != nil {
-		return nil, fmt.Errorf("expected the folder of `ferry secure init`: %w", err)
+		return nil, fmt.Errorf("expected the directory of `ferry secure init`: %w", err)
 	}
 	ca, err := certs.LoadAuthority(cert, key)
 	if err != nil {

@@ -42,7 +42,7 @@ func TestCrashIsOnlyConcludedFromAnswers(t *testing.T) {
 		"the new ID votes":          {survey{[]Report{crashed, {Node: "b", ServerID: "b-00000000.2", Best: newer}}, []string{"c"}}, false},
 		"one still reads its files": {survey{[]Report{crashed, {Node: "b", Busy: true}}, []string{"c"}}, false},
 		"only a silent one has any": {survey{[]Report{{Node: "a"}, {Node: "b"}}, []string{"c"}}, false},
-		"all have new folders":      {survey{[]Report{{Node: "a"}, {Node: "b"}, {Node: "c"}}, nil}, true},
+		"all have new directories":  {survey{[]Report{{Node: "a"}, {Node: "b"}, {Node: "c"}}, nil}, true},
 	} {
 		require.Equal(t, c.want, hasCrashed(s, c.v, time.Hour), name)
 	}

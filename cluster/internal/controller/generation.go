@@ -178,7 +178,7 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 		s.Recovery != 0 && len(v.silent) > 0 && !mayLeaveOut(s, v, time.Since(w.since)):
 		if time.Since(w.logged) >= waitLogEvery {
 			w.logged = time.Now()
-			c.o.Logger.Error("a shard waits for the node with its newest data: start it with its data folder, or give that data up",
+			c.o.Logger.Error("a shard waits for the node with its newest data: start it with its data directory, or give that data up",
 				"shard", s.Name, "silent", v.silent, "to_give_up", remedy.Ferry("shard recover", s.Name).String(), "loss", remedy.Ferry("shard recover").Loss())
 		}
 		return nil

@@ -62,7 +62,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 		return plan, err
 	}
 	if plan, err = p.planThrough(theirs.Through, theirs.Names, bodies, index, size); err == nil {
-		p.log.Warn("a follower with a full disk gets the snapshot first, and mends its missing files when it has freed their space", "follower", p.node)
+		p.log.Warn("a follower with a full disk gets the snapshot first, and repairs its missing files when it has freed their space", "follower", p.node)
 	}
 	return plan, err
 }

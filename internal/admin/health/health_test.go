@@ -70,7 +70,7 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 		"no majority": {nodes: "~--", kinds: "degraded unreachable, degraded unreachable, critical no_leader",
 			says: "not connected: n2, n3.*stop n1.*`ferry cluster recover.*is lost", never: "cluster remove|shard recover|may fail", last: Unreachable},
 		"one copy left": {nodes: "~00", kinds: "degraded lost_replica, degraded lost_replica, critical no_leader",
-			says: "former data folders.*n2, n3.*`ferry cluster recover", never: "not connected|may fail", last: Unhealthy},
+			says: "former data directories.*n2, n3.*`ferry cluster recover", never: "not connected|may fail", last: Unhealthy},
 		"stale": {nodes: "L+-", change: func(c *Cluster) { c.Confirmed = false }, kinds: "degraded unreachable", never: "ferry", last: Unreachable},
 		"silent leader": {nodes: "+L+", change: func(c *Cluster) { c.Groups[0].Fault = "timeout" },
 			kinds: "critical no_leader", says: "leader n2 does not answer", never: "may fail", last: NoLeader},
@@ -82,7 +82,7 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 		"paused and needed": {nodes: "L-~", change: func(c *Cluster) { c.Groups[0].Members[2].Unfit, c.Groups[0].Alarms = "paused", []string{"disk"} },
 			kinds: "critical unreachable, critical unfit, critical disk", says: "acks and purges wait", never: "ferry|still accepted", last: Unhealthy},
 		"outdated": {nodes: "L+-", change: func(c *Cluster) { c.Warnings = []client.NodeWarning{{Node: "n1", Kind: WarningOutdated}} },
-			kinds: "critical unreachable", says: "Keep its data folder", never: "cluster remove|Start it", last: Unreachable},
+			kinds: "critical unreachable", says: "Keep its data directory", never: "cluster remove|Start it", last: Unreachable},
 		"alarm": {nodes: "L++", change: func(c *Cluster) { c.Groups[0].Alarms = []string{"memory"} }, kinds: "critical memory", says: "--memory-limit", last: Healthy},
 	} {
 		for _, shards := range [][]string{nil, {"main"}} {

@@ -139,14 +139,14 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 	}
 	switch state := n.State(); {
 	case state == Unreachable && n.Removed:
-		add(Degraded, "unreachable", "was given up, and cannot return with its data folder", "It leaves this list when its shards have leaders, and have replaced its replicas.", nil)
+		add(Degraded, "unreachable", "was given up, and cannot return with its data directory", "It leaves this list when its shards have leaders, and have replaced its replicas.", nil)
 	case state == Unreachable && slices.ContainsFunc(c.Warnings, func(w client.NodeWarning) bool { return w.Kind == WarningOutdated }):
-		add(Degraded, "unreachable", "does not answer", "Keep its data folder, which may have the only copy of confirmed messages: see the warning "+WarningOutdated+".", nil)
+		add(Degraded, "unreachable", "does not answer", "Keep its data directory, which may have the only copy of confirmed messages: see the warning "+WarningOutdated+".", nil)
 	case state == Unreachable && c.mayRemove(n): // by server ID, so that the command never hits its replacement
 		add(Degraded, "unreachable", "does not answer", "Start it, or repair the network. If it has stopped by itself, read its log first. Use this command only if the node will never come back.",
 			remedy.Ferry("cluster remove", n.ServerID))
 	case state == Unreachable:
-		add(Degraded, "unreachable", "does not answer node "+c.Node, "Start it with its data folder, or repair the network.", nil)
+		add(Degraded, "unreachable", "does not answer node "+c.Node, "Start it with its data directory, or repair the network.", nil)
 	case n.has(replica.isLost):
 		add(Degraded, "lost_replica", "runs without its replica of "+n.shards(replica.isLost),
 			"Where there is a leader, the node gets a new replica, and the leader removes the old server when that has caught up.", nil)
@@ -168,7 +168,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 		all[0].Severity, all[0].Detail = Critical, "If one more node fails, "+fragile+" may stop."
 	}
 	if n.Usage.DiskFull {
-		add(Degraded, "disk_full", "has a full disk", "Let consumers drain the queues, free space outside the data folder, or make the disk larger.", nil)
+		add(Degraded, "disk_full", "has a full disk", "Let consumers drain the queues, free space outside the data directory, or make the disk larger.", nil)
 	}
 	held := those(c.Layout.Shards, func(s client.ShardInfo) bool { return slices.Contains(listed(s), n.Name) })
 	switch {

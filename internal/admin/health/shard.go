@@ -152,7 +152,7 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 	}
 	advice += c.startAdvice(away)
 	if elects && len(lost) > 0 {
-		advice += " These nodes run without a replica. If they had one, start them with their former data folders: " + list(lost) + "."
+		advice += " These nodes run without a replica. If they had one, start them with their former data directories: " + list(lost) + "."
 	}
 	left := s.voters(Answers)
 	voters := len(left) + len(s.voters(func(m client.MemberInfo) bool { return !Answers(m) }))
@@ -220,10 +220,10 @@ func withLost(command *remedy.Command, nodes []string) *remedy.Command {
 var alarms = map[string][2]string{
 	api.ExplainBacklog:   {"there are too many messages for the memory, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
 	api.ExplainMemory:    {"the memory is nearly full, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
-	api.ExplainDisk:      {"the disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data folder. Acks are still accepted."},
-	api.ExplainLag:       {"the leader applies its log too slowly, so publishes are refused", "Look for other programs that use its processors."},
+	api.ExplainDisk:      {"the disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data directory. Acks are still accepted."},
+	api.ExplainLag:       {"the leader applies its log too slowly, so publishes are refused", "Look for other programs that use its CPUs."},
 	api.ExplainSnapshots: {"snapshots are not written fast enough, so publishes are refused", "Publish more slowly, or look for other programs that use the disk."},
-	"slow_disk":          {"writes to the log are slow", "Look for other programs that use the disk, or move the data folder to a faster one."},
+	"slow_disk":          {"writes to the log are slow", "Look for other programs that use the disk, or move the data directory to a faster one."},
 	"open_files":         {"the leader can hardly open more files, so clients may be refused", "Raise ulimit -n, or LimitNOFILE of systemd."},
 }
 

@@ -26,8 +26,8 @@ type advice struct{ file, text string }
 var (
 	// A command that destroys something, or the same advice in words.
 	destroys = regexp.MustCompile(`ferry (` + strings.Join(slices.Sorted(maps.Keys(losses)), "|") + `)\b|(?i)` +
-		`(^|[.;:,|] |\b(or|and|then|first) )(purge|delete|wipe|restore a backup|remove (the |this )?(node|server|old one)|empty (the|its) (data )?folder)[ .,]|` +
-		`\bwith an empty (data )?(folder|one)\b|\bnot come back, remove\b`)
+		`(^|[.;:,|] |\b(or|and|then|first) )(purge|delete|wipe|restore a backup|remove (the |this )?(node|server|old one)|empty (the|its) (data )?directory)[ .,]|` +
+		`\bwith an empty (data )?(directory|one)\b|\bnot come back, remove\b`)
 	saysLoss = regexp.MustCompile(`\b(permanently|loses?|(is|are|be) lost)\b`)
 
 	// A command with a value that did not go through Command.
@@ -69,7 +69,7 @@ func TestAdviceSaysWhatItDestroysAndQuotesNames(t *testing.T) {
 func TestUnsafeAdviceIsFound(t *testing.T) {
 	for _, text := range []string{
 		"Start a consumer: ferry consume jobs --follow", "Start it. If it will not come back, remove it.", "Consume or purge messages.",
-		"If the queue is not used any more, delete it.", "Start the node with an empty data folder.", "see `ferry queue show %s`",
+		"If the queue is not used any more, delete it.", "Start the node with an empty data directory.", "see `ferry queue show %s`",
 	} {
 		assert.NotEmpty(t, advice{text: text}.fault(), text)
 	}

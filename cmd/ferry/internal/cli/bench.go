@@ -194,9 +194,9 @@ times and nine nodes 2.6 times the load of three. It also measures idle nodes.`,
 	f := c.Flags()
 	nodeFlags(f, &nodes)
 	f.DurationVar(&nodes.Duration, "duration", 30*time.Second, "of the load on each cluster")
-	f.Float64Var(&o.Cores, "cores", 0.1, "processor time of each node")
+	f.Float64Var(&o.Cores, "cores", 0.1, "CPU time of each node")
 	f.DurationVar(&o.Idle, "idle", 10*time.Second, "of each of the three measurements of idle nodes; 0: none")
-	f.StringVar(&o.Cgroup, "cgroup", "", "folder of the control group in which to make those of the nodes (default: that of this process)")
+	f.StringVar(&o.Cgroup, "cgroup", "", "directory of the control group in which to make those of the nodes (default: that of this process)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := mistakes(nodes.Validate(), o.Validate()); err != nil {
 			return err
@@ -230,7 +230,7 @@ func (a *app) printScale(r *suite.ScaleResult) error {
 
 // nodeFlags adds the flags of benchmarks that start their own nodes.
 func nodeFlags(f *pflag.FlagSet, o *suite.Options) {
-	f.StringVar(&o.Dir, "data", "", "folder for data and logs (default: a temporary one)")
+	f.StringVar(&o.Dir, "data", "", "directory for data and logs (default: a temporary one)")
 	f.StringVar(&o.LogStore, "log-store", "wal", "store of the Raft log: wal or boltdb")
 }
 

@@ -44,9 +44,9 @@ func (a *app) clusterRemove() *cobra.Command {
 		Use:   "remove NODE",
 		Short: "Remove a node from the cluster permanently",
 		Long: "Remove a node from the cluster permanently. The node ends with exit code 13. It can\n" +
-			"join again with an empty data folder.\n\n" +
+			"join again with an empty data directory.\n\n" +
 			"NODE is the node's name, or a server ID of `ferry cluster status`: a node gets a new\n" +
-			"server ID with each data folder. For a day after a server was removed by name, the\n" +
+			"server ID with each data directory. For a day after a server was removed by name, the\n" +
 			"next server with that name can be removed only by server ID.\n\n" +
 			"With shards, the node leaves every shard, unless one would lose its majority. Other nodes get\n" +
 			"its replicas afterwards. `ferry cluster drain` moves them first, which is safer.",

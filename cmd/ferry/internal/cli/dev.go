@@ -52,7 +52,7 @@ func (a *app) dev() *cobra.Command {
 			"RabbitMQ and ElasticMQ, and keeps its data in /data. FERRY_USER and FERRY_PASSWORD close it.",
 	}
 	flags := c.Flags()
-	flags.StringVar(&f.data, "data", "", "folder to keep data in (default: a temporary one)")
+	flags.StringVar(&f.data, "data", "", "directory to keep data in (default: a temporary one)")
 	flags.IntVar(&f.port, "port", devPort, "first node's port; the next are 10 and 20 above; 0: free ones")
 	flags.StringVar(&f.logLevel, "log-level", "error", "debug, info, warn or error")
 	flags.StringVar(&f.logStore, "log-store", config.LogStoreWAL, "store of the Raft log: wal or boltdb")

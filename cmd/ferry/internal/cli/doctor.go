@@ -15,17 +15,17 @@ import (
 func (a *app) doctor() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check the data folder of a stopped node",
-		Long: "Check the data folder of a stopped node: every log entry, snapshot and message body. For\n" +
+		Short: "Check the data directory of a stopped node",
+		Long: "Check the data directory of a stopped node: every log entry, snapshot and message body. For\n" +
 			"each finding the command says whether messages are at risk, what the next start of the\n" +
 			"node does by itself, and what you should do.\n\n" +
-			"The command changes nothing in the folder. Stop the node first, or check a copy that was\n" +
+			"The command changes nothing in the directory. Stop the node first, or check a copy that was\n" +
 			"made while the node was stopped.\n\n" +
-			"Exit codes: 0 no damage, 3 no data folder, 10 a running process uses the folder, 11 damage\n" +
+			"Exit codes: 0 no damage, 3 no data directory, 10 a running process uses the directory, 11 damage\n" +
 			"was found, 13 the node was removed from its cluster.",
 		Example: "  ferry doctor --data /var/lib/ferry",
 	}
-	data := c.Flags().String("data", a.nodeData(), "the node's data folder (FERRY_DATA)")
+	data := c.Flags().String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {
 			return usagef("--data is empty")

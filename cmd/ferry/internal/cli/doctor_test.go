@@ -234,7 +234,7 @@ func TestDoctorOfReleasedFolder(t *testing.T) {
 			text := ferry(t, nil, "", "doctor", "--data", data)
 			require.Equal(t, ExitStorage, text.code)
 			require.Contains(t, text.out, "DAMAGE in group-0/raft.db\n")
-			require.Contains(t, text.out, "copy the folder before you start node n1\n")
+			require.Contains(t, text.out, "copy the directory before you start node n1\n")
 			require.Empty(t, text.err)
 		})
 	}

@@ -50,7 +50,7 @@ func (a *app) open(file string) (io.ReadCloser, int64, error) {
 	info, err := f.Stat()
 	switch {
 	case err == nil && info.IsDir():
-		return nil, 0, errors.Join(usagef("--file: %s is a folder", file), f.Close())
+		return nil, 0, errors.Join(usagef("--file: %s is a directory", file), f.Close())
 	case err == nil && info.Mode().IsRegular():
 		return f, info.Size(), nil
 	}

@@ -60,7 +60,7 @@ func (a *app) jepsenRun() *cobra.Command {
 	f.DurationVar(&o.Budget, "budget", 0, "start no run that would end after this time; a missing run is a failure (default: no limit)")
 	f.StringVar(&o.Binary, "ferry", "", "program to test (default: this one)")
 	f.StringVar(&o.Old, "old-ferry", "", "program with which the run \"upgrade\" begins (default: this one, held at the previous machine version)")
-	f.StringVar(&o.Dir, "dir", "", "folder of the report (default: jepsen-SEED)")
+	f.StringVar(&o.Dir, "dir", "", "directory of the report (default: jepsen-SEED)")
 	_ = c.RegisterFlagCompletionFunc("nemesis", cobra.FixedCompletions(jepsen.NemesisNames(), cobra.ShellCompDirectiveNoFileComp))
 	_ = c.RegisterFlagCompletionFunc("set", cobra.FixedCompletions(jepsen.SetNames(), cobra.ShellCompDirectiveNoFileComp))
 	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(jepsen.WorkloadNames(), cobra.ShellCompDirectiveNoFileComp))
@@ -77,7 +77,7 @@ func (a *app) jepsenReplay() *cobra.Command {
 			"order. The timing of threads and network differs; the simulation (`make sim SEED=...`)\n" +
 			"repeats that as well.",
 	}
-	c.Flags().StringVar(&dir, "dir", "", "folder of the new report (default: DIR-again)")
+	c.Flags().StringVar(&dir, "dir", "", "directory of the new report (default: DIR-again)")
 	c.Flags().StringVar(&binary, "ferry", "", "program to test (default: this one)")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o, err := jepsen.OptionsOf(args[0])

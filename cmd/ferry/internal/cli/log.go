@@ -20,17 +20,17 @@ func (a *app) logDump() *cobra.Command {
 			"and the commands of the state machine, with the first 64 bytes of each message. Entries\n" +
 			"of Raft itself have no commands; entries with \"void\" have no effect. Secrets are not\n" +
 			"printed, message bodies are.\n\n" +
-			"The command changes nothing in the folder. A torn last entry, as a crash leaves it, ends\n" +
+			"The command changes nothing in the directory. A torn last entry, as a crash leaves it, ends\n" +
 			"the output. The last entries of one node's log may not be committed. A memory shard has a\n" +
 			"log on the disk only after a clean stop.\n\n" +
-			"Exit codes: 3 no log, 10 a running process uses the folder, 11 some entries are corrupt\n" +
+			"Exit codes: 3 no log, 10 a running process uses the directory, 11 some entries are corrupt\n" +
 			"(all others are printed).",
 		Example: "  ferry log dump --data /var/lib/ferry --from 1000 --to 2000\n" +
 			"  ferry log dump --data /var/lib/ferry | jq -c 'select(.commands[]?.queue == \"jobs\")'",
 	}
 	var o logdump.Options
 	f := c.Flags()
-	f.StringVar(&o.Data, "data", a.nodeData(), "the node's data folder (FERRY_DATA)")
+	f.StringVar(&o.Data, "data", a.nodeData(), "the node's data directory (FERRY_DATA)")
 	f.StringVar(&o.Shard, "shard", "", "name of the shard (default: main)")
 	f.Uint32Var(&o.Group, "group", 0, "Raft group")
 	f.BoolVar(&o.Source, "source", false, "read the log of a replica that has retired for a recovery, in group-G.source")

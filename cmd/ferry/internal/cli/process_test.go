@@ -120,7 +120,7 @@ func TestServerProcess(t *testing.T) {
 
 	second := startProgram(t, o.args...)
 	require.Equal(t, ExitLocked, second.exit(t), second.err.String())
-	require.Contains(t, second.err.String(), "another process uses the data folder")
+	require.Contains(t, second.err.String(), "another process uses the data directory")
 
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())

@@ -26,24 +26,24 @@ func (a *app) clusterRecover() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "recover",
 		Short: "Make a new cluster from the data of one node, after the majority was lost",
-		Long: "Make a new cluster of one node from the data folder of a stopped node. Use it only if\n" +
+		Long: "Make a new cluster of one node from the data directory of a stopped node. Use it only if\n" +
 			"the majority of the nodes has lost its data, because confirmed messages that this node\n" +
 			"does not have are then lost. Otherwise start the other nodes again.\n\n" +
-			"If further nodes are left, stop them, and name their folders, or copies, with --also. Damaged\n" +
-			"messages then come from there. The command refuses if one of these folders is newer, or if a\n" +
+			"If further nodes are left, stop them, and name their directories, or copies, with --also. Damaged\n" +
+			"messages then come from there. The command refuses if one of these directories is newer, or if a\n" +
 			"running node may have more, or cannot be asked with the credentials of FERRY_CREDENTIALS.\n\n" +
 			"It is also the way to give up messages whose bodies are damaged on every node, or on the\n" +
 			"only one. It lists them first.\n\n" +
 			"The command shows what the node has, and asks before it changes anything. If it is\n" +
 			"interrupted, run it again, or start the node. The old data is kept in group-0.old-N.\n" +
-			"Other nodes join the new cluster with empty data folders.\n\n" +
+			"Other nodes join the new cluster with empty data directories.\n\n" +
 			"A cluster with shards or memory queues stays the same cluster. Name its lost nodes with\n" +
 			"--lost. Only the shard main starts again from all its copies, when this node and all\n" +
 			"others run. For the other shards, see ferry shard recover.\n\n" +
-			"Exit codes: 3 no data, 10 a running node uses the folder, 11 the data is damaged.",
+			"Exit codes: 3 no data, 10 a running node uses the directory, 11 the data is damaged.",
 	}
 	f := c.Flags()
-	data := f.String("data", a.nodeData(), "the node's data folder (FERRY_DATA)")
+	data := f.String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
 	lost := f.StringSlice("lost", nil, "the nodes whose data is given up, such as n2,n3; needed with shards")
 	also := f.StringArray("also", nil, "without shards: the data `folder` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
@@ -92,7 +92,7 @@ func (a *app) clusterRecover() *cobra.Command {
 		if err != nil {
 			return fmt.Errorf("recover: %w", err)
 		}
-		_, err = fmt.Fprintf(a.Out, "cluster %s is ready: start node %s, then the others with empty data folders\n", id, s.Node)
+		_, err = fmt.Fprintf(a.Out, "cluster %s is ready: start node %s, then the others with empty data directories\n", id, s.Node)
 		return err
 	}
 	return c
@@ -113,11 +113,11 @@ func (a *app) compareWithRunning(ctx context.Context, s *server.Survivor) error 
 	asked.Wait()
 	for i, node := range nodes {
 		if errs[i] != nil {
-			fmt.Fprintf(a.Err, "Node %s could not be asked (%s).\nIf its data is left, name its folder with --also.\n\n", node, plainText(oneLine(errs[i])))
+			fmt.Fprintf(a.Err, "Node %s could not be asked (%s).\nIf its data is left, name its directory with --also.\n\n", node, plainText(oneLine(errs[i])))
 		}
 		if more[i] {
 			return fmt.Errorf("node %s runs, and may have messages that are missing or damaged here: "+
-				"stop it and name its folder with --also, or give its data up with --lost %[1]s", node)
+				"stop it and name its directory with --also, or give its data up with --lost %[1]s", node)
 		}
 	}
 	return nil
@@ -164,10 +164,10 @@ func (a *app) describeSurvivor(s *server.Survivor) {
 		s.LastTime.UTC().Format(time.RFC3339))
 	fmt.Fprint(a.Err, describeUsers(s.Rules))
 	for _, err := range s.Unreadable {
-		fmt.Fprintf(a.Err, "One folder gives only message bodies, and its later entries are lost (%s).\n\n", plainText(oneLine(err)))
+		fmt.Fprintf(a.Err, "One directory gives only message bodies, and its later entries are lost (%s).\n\n", plainText(oneLine(err)))
 	}
 	if s.Borrowed > 0 {
-		fmt.Fprintf(a.Err, "The other folders replace %s.\n\n", api.Count(s.Borrowed, "damaged message"))
+		fmt.Fprintf(a.Err, "The other directories replace %s.\n\n", api.Count(s.Borrowed, "damaged message"))
 	}
 	describeLost(a.Err, s)
 	if s.Rebuild != "" {
@@ -193,7 +193,7 @@ func (a *app) recoverMain(s *server.Survivor, plan server.RecoveryPlan, lost []s
 		fmt.Fprintf(a.Err, "Node %s has no replica of main, so main starts EMPTY, and all its queues are lost.\n\n%s", s.Node, describeUsers(s.Rules))
 	}
 	if len(lost) > 0 {
-		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data folders. If one\n"+
+		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data directories. If one\n"+
 			"runs with its data when this node starts, or main has a leader, the recovery is cancelled.\n\n", strings.Join(lost, ", "))
 	}
 	if err := confirm(); err != nil {

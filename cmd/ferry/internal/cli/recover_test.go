@@ -193,7 +193,7 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	require.Equal(t, ExitUsage, stale.ferry(t, "", "cluster", "recover", "--lost", "x").code)
 	newest.kill(t)
 	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.Data).err, "node n2 has newer data")
-	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--also", stale.Data+"/.").err, "this is the folder of --data")
+	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--also", stale.Data+"/.").err, "this is the directory of --data")
 	require.Contains(t, newest.ferry(t, "", "cluster", "recover", "--also", stale.Data, "--also", stale.Data).err, "named twice")
 
 	shrinkReserve(t, newest.Data)
@@ -207,10 +207,10 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	}
 	onlyBodies := newest.ferry(t, "no\n", "cluster", "recover", "--also", noLog).err
 	require.Contains(t, onlyBodies, "gives only message bodies")
-	require.Contains(t, onlyBodies, "The other folders replace")
+	require.Contains(t, onlyBodies, "The other directories replace")
 	recovered := newest.ferry(t, "", "cluster", "recover", "--force", "--also", stale.Data)
 	require.Equal(t, ExitOK, recovered.code, recovered.err)
-	require.Contains(t, recovered.err, "The other folders replace")
+	require.Contains(t, recovered.err, "The other directories replace")
 	require.NoError(t, newest.Start())
 	require.True(t, newest.ok(t, "consume", "q", "--count", "4") == old+"new\n")
 }

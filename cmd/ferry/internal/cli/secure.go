@@ -32,7 +32,7 @@ type secureFlags struct {
 
 func addSecureFlags(c *cobra.Command) *secureFlags {
 	var s secureFlags
-	c.Flags().StringVar(&s.dir, "dir", "secure", "folder of the certificates and keys")
+	c.Flags().StringVar(&s.dir, "dir", "secure", "directory of the certificates and keys")
 	c.Flags().IntVar(&s.days, "days", int(certs.DefaultValidity/day), "days for which a certificate is valid")
 	return &s
 }
@@ -61,7 +61,7 @@ func (a *app) secureInit() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "init NODE=HOST...",
 		Short: "Make certificates, a cluster key and the administrator's credentials",
-		Long: "Make a certificate authority, a folder for `ferry server --secure` of each node, and the\n" +
+		Long: "Make a certificate authority, a directory for `ferry server --secure` of each node, and the\n" +
 			"administrator's credentials. No file is overwritten.\n\n" +
 			"HOST is the name or IP address at which clients reach the node, with a port unless that is\n" +
 			"7700. Further names, for browsers and Prometheus, follow after commas.",
@@ -90,7 +90,7 @@ func (a *app) printSecure(f secure.Folder, nodes []secure.Node) error {
 	var rows [][]string
 	for _, n := range nodes {
 		v.Nodes[n.Name] = f.Node(n.Name)
-		rows = append(rows, []string{f.Node(n.Name), "copy this folder to its node, and run there: ferry server --secure FOLDER ..."})
+		rows = append(rows, []string{f.Node(n.Name), "copy this directory to its node, and run there: ferry server --secure FOLDER ..."})
 	}
 	if a.json() {
 		return printJSON(a.Out, v)

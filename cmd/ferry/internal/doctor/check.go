@@ -38,7 +38,7 @@ type Options struct {
 }
 
 // ErrNoData means that the folder is not the data folder of a node.
-var ErrNoData = errors.New("no data folder of a node")
+var ErrNoData = errors.New("no data directory of a node")
 
 // check is a running check.
 type check struct {
@@ -84,7 +84,7 @@ func (c *check) inUse(err error) error {
 	if c.known {
 		node = "node " + c.id.Name
 	}
-	return fmt.Errorf("%s is running: stop it first, or check a copy of the folder: %w", node, err)
+	return fmt.Errorf("%s is running: stop it first, or check a copy of the directory: %w", node, err)
 }
 
 // all makes all checks.
@@ -104,7 +104,7 @@ func (c *check) all(groups []uint32, identityFaults map[string]error) error {
 	}
 	deleted, _ := store.UnfinishedDeletions(c.Data) // findGroups has read the folder
 	for _, path := range deleted {
-		c.report.add(Finding{Kind: "incomplete", File: c.relative(path), Bytes: store.Size(path), Problem: "A crash has interrupted the deletion of this folder.", Effect: removedAtStart})
+		c.report.add(Finding{Kind: "incomplete", File: c.relative(path), Bytes: store.Size(path), Problem: "A crash has interrupted the deletion of this directory.", Effect: removedAtStart})
 	}
 	c.disk()
 	c.report.conclude()

@@ -61,8 +61,8 @@ const (
 
 // The doctor sees one folder. It cannot know whether the other nodes still have their data.
 const (
-	newFolder = "Check with `ferry cluster status` that the other nodes are healthy: what only this folder has is lost in the next step. " +
-		"Then start the node with an empty data folder and its old name, so that it gets all messages from them. Keep this folder until then."
+	newFolder = "Check with `ferry cluster status` that the other nodes are healthy: what only this directory has is lost in the next step. " +
+		"Then start the node with an empty data directory and its old name, so that it gets all messages from them. Keep this directory until then."
 	deliversOthers = "The node starts and delivers all other messages, but not those in this file. If one of them was deleted or moved since the last snapshot, it ends instead."
 	fromBackup     = "If you restore a backup instead, all that happened after it is lost."
 )
@@ -73,27 +73,27 @@ var (
 	wasRemoved = Effect{
 		"The cluster does not need this data.",
 		"The node ends with exit code 13.",
-		"To let it join again, start it with an empty data folder. What only this folder has is lost then, so keep it until the node is healthy.",
+		"To let it join again, start it with an empty data directory. What only this directory has is lost then, so keep it until the node is healthy.",
 	}
 	littleSpace = Effect{
 		"Publishes are refused when the leader, or a node that it needs for a majority, has an almost full disk.",
 		"The node starts, and takes acks. It gets missing messages from other nodes only as far as they fit.",
-		"Free some space outside the data folder, or let consumers drain the queues.",
+		"Free some space outside the data directory, or let consumers drain the queues.",
 	}
 	noSpace = Effect{
 		"No data is lost, but even an ack needs a little space.",
 		"The node may take no acks until there is space, or end with exit code 11.",
-		"Free 100 MiB or more outside the data folder, or make the disk larger.",
+		"Free 100 MiB or more outside the data directory, or make the disk larger.",
 	}
 	hiddenSnapshot = Effect{"The node does not need it.", "The node ignores it.", "Delete it to free the space. Only the evidence of the damage is lost."}
 	tornLog        = Effect{"A crash leaves such an end. No confirmed entry is affected.", "The node removes the incomplete entries.", "Nothing."}
 	recovery       = Effect{"The node belongs to the new cluster.", "The node completes the recovery and uses this data.", "Nothing."}
 	removedAtStart = Effect{"The node does not need it.", "The node removes it.", "Nothing."}
 	unusedBodies   = Effect{"They are newer than the snapshots, or left over. The log has the same messages.", "The node removes them when it does not need them.", "Nothing."}
-	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is deleted, or has a leader on other nodes, delete the folder to free the space. What only this copy has is lost then."}
+	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is deleted, or has a leader on other nodes, delete the directory to free the space. What only this copy has is lost then."}
 	sourceAside    = Effect{"The node does not need it. It may have confirmed messages that the recovery has lost: `ferry log dump --source --old` prints its log.",
-		"The node ignores it, and keeps the last two such folders of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
-	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data, or take messages from it that are damaged on another node.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}
+		"The node ignores it, and keeps the last two such directories of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
+	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data, or take messages from it that are damaged on another node.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the directory."}
 	noCatalog  = Effect{"No data is lost: every replica and every other node has them too.", "The node gets them again from its replicas and from the other nodes.", "Start the node while the other nodes run."}
 	movedAside = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
 )
@@ -104,8 +104,8 @@ func (c *check) noIdentity() Effect {
 }
 
 func (c *check) otherIdentity() Effect {
-	return Effect{"identity.json is from another data folder, or was lost and made again.", "The node is not ready until the cluster takes it in as a new member.",
-		"If you have the former identity.json of this folder, put it back. If not: " + c.emptyFolderAdvice()}
+	return Effect{"identity.json is from another data directory, or was lost and made again.", "The node is not ready until the cluster takes it in as a new member.",
+		"If you have the former identity.json of this directory, put it back. If not: " + c.emptyFolderAdvice()}
 }
 
 // add adds findings: damage before everything else.
@@ -173,12 +173,12 @@ func (g *group) effect(kind string, alone bool) Effect {
 	}
 	switch {
 	case g.next == fails && alone:
-		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file, and copy the folder."}
+		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file, and copy the directory."}
 	case g.next == fails:
 		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file. If it stays unreadable, use another disk. " + g.emptyFolderAdvice()}
 	case g.next == rebuilds && alone:
 		return Effect{"", "The node moves this data aside and waits for other nodes, which do not exist.",
-			"Do not start the node. Copy the folder: `ferry log dump` prints the readable part of the log. " + fromBackup}
+			"Do not start the node. Copy the directory: `ferry log dump` prints the readable part of the log. " + fromBackup}
 	case g.next == rebuilds:
 		what := "everything"
 		if g.id.Placed {
@@ -191,14 +191,14 @@ func (g *group) effect(kind string, alone bool) Effect {
 		return oneCopy
 	case kind == "messages" && alone:
 		return Effect{"", "The node starts, but cannot deliver these messages.",
-			"Copy the folder. `ferry message delete` gives these messages up permanently. " + fromBackup}
+			"Copy the directory. `ferry message delete` gives these messages up permanently. " + fromBackup}
 	case kind == "messages":
-		return Effect{"", "The node gets these messages from another node and mends the file.", "Start the node while the other nodes run. Check the disk if this happens again."}
+		return Effect{"", "The node gets these messages from another node and repairs the file.", "Start the node while the other nodes run. Check the disk if this happens again."}
 	case kind == "bodies" && g.mends && !g.loses:
 		return Effect{"No data is lost: the directory of the file follows from its other contents.", "The node writes the file again.", "Start the node. Check the disk if this happens again."}
 	case kind == "bodies" && g.mends && alone:
 		return Effect{"", deliversOthers,
-			"Copy the folder. Put the file back if you have a copy of it. If not, `ferry cluster recover` lists the lost messages and deletes them permanently."}
+			"Copy the directory. Put the file back if you have a copy of it. If not, `ferry cluster recover` lists the lost messages and deletes them permanently."}
 	case kind == "bodies" && g.mends:
 		return Effect{"", "The node keeps its log and its vote, and gets the messages of this file from another node.", "Start the node while the other nodes run. Check the disk if this happens again."}
 	case g.used == 0:
@@ -218,15 +218,15 @@ func (r *Report) conclude() {
 	damage := len(r.Findings) > 0 && r.Findings[0].Damage
 	switch {
 	case r.next == removed:
-		r.Verdict, r.Summary = Removed, node+" was removed from its cluster and cannot start with this folder"
+		r.Verdict, r.Summary = Removed, node+" was removed from its cluster and cannot start with this directory"
 	case !damage && r.full:
 		r.Verdict, r.Summary = Good, "no damage, but the disk is full: free some space before you start "+node
 	case !damage:
 		r.Verdict, r.Summary = Good, "no damage: "+node+" can start"
 	case r.atRisk:
-		r.Verdict, r.Summary = AtRisk, "damaged, and no other node has the messages: copy the folder before you start "+node
+		r.Verdict, r.Summary = AtRisk, "damaged, and no other node has the messages: copy the directory before you start "+node
 	case r.next == fails:
-		r.Verdict, r.Summary = Fails, "damaged: "+node+" cannot work with this folder"
+		r.Verdict, r.Summary = Fails, "damaged: "+node+" cannot work with this directory"
 	case r.next == rebuilds:
 		r.Verdict, r.Summary = Rebuilds, "damaged: start "+node+" while the other nodes run, and it gets all messages from them"
 	default:

@@ -57,7 +57,7 @@ func (g *group) run() error {
 		return g.inUse(err)
 	case errors.Is(err, fs.ErrNotExist):
 		g.next = rebuilds
-		g.damaged("group", ".", err, "The folder is missing.")
+		g.damaged("group", ".", err, "The directory is missing.")
 	case err != nil:
 		return err
 	default:

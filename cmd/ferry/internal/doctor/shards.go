@@ -93,7 +93,7 @@ func (c *check) emptyFolderAdvice() string {
 	if len(sole) == 0 {
 		return newFolder
 	}
-	return "No other node has these shards, so their messages are lost with this folder: " + strings.Join(sole, ", ") + ". Copy it first. " + newFolder
+	return "No other node has these shards, so their messages are lost with this directory: " + strings.Join(sole, ", ") + ". Copy it first. " + newFolder
 }
 
 // shardName returns the name of the group's shard, or "" if it is unknown or the cluster has no layout.
@@ -140,12 +140,12 @@ func (g *group) crashEffect() Effect {
 
 // shardEffect explains the damage for which a cluster with shards has other rules. It is false for any other.
 func (g *group) shardEffect(kind string, alone bool) (Effect, bool) {
-	const copyFirst = "Copy the folder before you start the node: `ferry log dump` prints the readable part of the log. "
+	const copyFirst = "Copy the directory before you start the node: `ferry log dump` prints the readable part of the log. "
 	switch {
 	case g.next == fails && g.role != source:
 	case g.role != replica && alone && g.inMemory:
 		return Effect{"", "The shard begins again with what can be read: an older snapshot, fewer messages, or nothing.",
-			"Copy the folder if you need its messages. Then start the node. Check the disk if this happens again."}, true
+			"Copy the directory if you need its messages. Then start the node. Check the disk if this happens again."}, true
 	case g.role != replica && alone:
 		return Effect{"", "The node starts. A recovery of the shard gets only what can be read here, or nothing.", copyFirst + fromBackup}, true
 	case g.role != replica:
@@ -158,7 +158,7 @@ func (g *group) shardEffect(kind string, alone bool) (Effect, bool) {
 			copyFirst + g.recoverCommand() + " then starts the shard again, without its queues. " + fromBackup}, true
 	case kind == "bodies" && g.mends && g.loses && alone && g.number != route.Main:
 		return Effect{"", deliversOthers,
-			"Copy the folder. Put the file back if you have a copy of it. If not, let consumers take the other messages, and then purge the queue, which deletes the lost ones permanently."}, true
+			"Copy the directory. Put the file back if you have a copy of it. If not, let consumers take the other messages, and then purge the queue, which deletes the lost ones permanently."}, true
 	}
 	return Effect{}, false
 }

@@ -94,7 +94,7 @@ func TestFoldersOfShards(t *testing.T) {
 		"crash, damaged": {[]change{remove("group-2/memory/log"), damage("group-2/snapshots/*/state.bin")}, "snapshot memory", Rebuilds, AtRisk, "tart the node"},
 		"disk shard":     {[]change{remove("group-1")}, "group billing", Rebuilds, AtRisk, "`ferry shard recover billing`"},
 		"catalog":        {[]change{damage("catalog.json")}, "catalog ", Repairs, Repairs, "Start the node"},
-		"source":         {[]change{retire}, "source billing", Good, Good, "Keep the folder"},
+		"source":         {[]change{retire}, "source billing", Good, Good, "Keep the directory"},
 		"damaged source": {[]change{retire, damage("group-1.source/snapshots/*/state.bin")}, "snapshot billing", Repairs, AtRisk, "tart the node"},
 		"old source":     {[]change{mkdir("group-1.source.old-1")}, "moved_aside billing", Good, Good, "miss no message"},
 		"deletion":       {[]change{mkdir("group-9.deleting")}, "incomplete ", Good, Good, "Nothing"},
@@ -127,8 +127,8 @@ func TestAnEmptyFolderIsNotAdvisedWithoutNamingTheShardsThatItLoses(t *testing.T
 		}
 		r, err := Check(t.Context(), Options{Data: data})
 		require.NoError(t, err)
-		require.Contains(t, r.Findings[0].Advice, "empty data folder")
-		require.Equal(t, len(nodes) == 1, strings.Contains(r.Findings[0].Advice, "lost with this folder: billing, memory"))
+		require.Contains(t, r.Findings[0].Advice, "empty data directory")
+		require.Equal(t, len(nodes) == 1, strings.Contains(r.Findings[0].Advice, "lost with this directory: billing, memory"))
 	}
 }
 

@@ -36,8 +36,8 @@ func newCPULimits(parent string, cores float64) (*cpuLimits, error) {
 		_, err = l.newGroup()
 	}
 	if err = errors.Join(err, l.close()); err != nil {
-		return nil, fmt.Errorf("cannot limit the processor time of the nodes: %w; this needs Linux, and the right to "+
-			"make control groups with the controller cpu: run it as root, or name the folder of such a group with --cgroup", err)
+		return nil, fmt.Errorf("cannot limit the CPU time of the nodes: %w; this needs Linux, and the right to "+
+			"make control groups with the controller cpu: run it as root, or name the directory of such a group with --cgroup", err)
 	}
 	return l, nil
 }

@@ -20,7 +20,7 @@ func TestControlGroupIsFoundInBothVersions(t *testing.T) {
 func TestScaleFailsWhereItCannotLimitTheNodes(t *testing.T) {
 	dir := t.TempDir()
 	_, err := Scale(t.Context(), Options{}, ScaleOptions{Cores: 0.1, Cgroup: dir})
-	require.ErrorContains(t, err, "cannot limit the processor time")
+	require.ErrorContains(t, err, "cannot limit the CPU time")
 	require.ErrorContains(t, err, "--cgroup")
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)

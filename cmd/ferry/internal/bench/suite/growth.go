@@ -44,7 +44,7 @@ func Growth(ctx context.Context, o Options) ([]GrowthRow, error) {
 			if err := r.measure(ctx, o); err != nil {
 				return err
 			}
-			o.Say("nodes %d, size %5d, queues %3d, consumers %3d: %6.0f/s, %5.1f µs of processor time a message",
+			o.Say("nodes %d, size %5d, queues %3d, consumers %3d: %6.0f/s, %5.1f µs of CPU time a message",
 				r.Nodes, r.Size, r.Queues, r.Consumers, r.PerSecond, r.CPUMicros)
 		}
 		return nil

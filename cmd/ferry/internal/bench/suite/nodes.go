@@ -72,7 +72,7 @@ func stopNodes(c *nodes.Cluster) error {
 }
 
 // errNoCPU is returned on systems without /proc.
-var errNoCPU = errors.New("the processor time of other processes is not available on this system")
+var errNoCPU = errors.New("the CPU time of other processes is not available on this system")
 
 // ticksPerSecond of /proc/PID/stat: 100 on every Linux that Go supports.
 const ticksPerSecond = 100

@@ -221,7 +221,7 @@ func (s *suite) publish(ctx context.Context, name string, size int) error {
 			s.set("cpu_s_per_million_publish", cost)
 		}
 		s.set("cpu_s_per_million_publish_"+name, cost)
-		s.o.Say("     %.1f s of processor time for a million, all three nodes together", cost)
+		s.o.Say("     %.1f s of CPU time for a million, all three nodes together", cost)
 	}
 	return nil
 }
