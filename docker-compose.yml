@@ -8,7 +8,7 @@
 # Each node gets only its own directory of ./secure. Clients on this machine connect to
 # 127.0.0.1; the nodes connect to each other by the names below. The nodes share this
 # machine's memory; a container with a mem_limit needs no --memory-limit.
-# docs/operating.md has more, and the form without TLS and users.
+# docs/operations/clustering.md has more, and the form without TLS and users.
 version: "3.7"
 
 x-node: &node

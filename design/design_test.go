@@ -13,7 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 )
 
-// shop returns the needs of the example in docs/choosing.md.
+// shop returns the needs of the example in docs/guides/choosing.md.
 func shop() Needs {
 	n := Defaults()
 	n.Rate, n.Peak, n.Size, n.Handler = 200, Peak{1000, 10 * time.Minute}, 2048, 80*time.Millisecond

@@ -53,7 +53,7 @@ const (
 	WarnSize       = "size"       // messages above 1 MiB delay their shard
 )
 
-// Sizes in a node, as in docs/choosing.md.
+// Sizes in a node, as in docs/guides/choosing.md.
 const (
 	nodeMemory    = 512 << 20
 	memoryLog     = 128 << 20 // the most that the log of a memory shard holds

@@ -19,7 +19,7 @@ import (
 // TestCallsOfChoosing checks that the Go functions and fields named in choosing.md and by
 // ferry choose exist. A test in cmd/ferry/internal/cli runs their commands.
 func TestCallsOfChoosing(t *testing.T) {
-	text, err := os.ReadFile("choosing.md")
+	text, err := os.ReadFile("guides/choosing.md")
 	require.NoError(t, err)
 	for _, p := range design.Patterns {
 		text = append(text, "| "+p.Call+" |\n"...)
@@ -40,7 +40,7 @@ func TestCallsOfChoosing(t *testing.T) {
 
 // TestThroughputOfDesign checks that ferry design expects of a cluster what performance.md says.
 func TestThroughputOfDesign(t *testing.T) {
-	text, err := os.ReadFile("performance.md")
+	text, err := os.ReadFile("reference/performance.md")
 	require.NoError(t, err)
 	require.Contains(t, string(text), "`ferry design` assumes "+design.Number(design.Defaults().Throughput)+" messages a second")
 }
@@ -48,7 +48,7 @@ func TestThroughputOfDesign(t *testing.T) {
 // TestTablesOfChoosing checks that each table has a heading and at least one row. A row
 // alone, or after an empty line, would be shown as text.
 func TestTablesOfChoosing(t *testing.T) {
-	text, err := os.ReadFile("choosing.md")
+	text, err := os.ReadFile("guides/choosing.md")
 	require.NoError(t, err)
 	tables := 0
 	for _, block := range strings.Split(string(text), "\n\n") {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestEveryDropReasonIsInItsTable(t *testing.T) {
-	page, err := os.ReadFile("drops.md")
+	page, err := os.ReadFile("reference/drops.md")
 	require.NoError(t, err)
 	asked, unasked, _ := strings.Cut(string(page), "Nobody has asked for these.")
 	tables := map[bool]string{true: asked, false: unasked}

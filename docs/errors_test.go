@@ -21,7 +21,7 @@ func TestEveryErrorOfTheClientIsExplained(t *testing.T) {
 			exported[name] = true
 		}
 	}
-	for _, name := range regexp.MustCompile(`\bErr[A-Z]\w*`).FindAllString(read(t, "errors.md"), -1) {
+	for _, name := range regexp.MustCompile(`\bErr[A-Z]\w*`).FindAllString(read(t, "reference/errors.md"), -1) {
 		named[name] = true
 	}
 	require.Greater(t, len(exported), 40, "errors were not found")
@@ -31,7 +31,7 @@ func TestEveryErrorOfTheClientIsExplained(t *testing.T) {
 // TestEveryErrorTextCanBeFound checks that errors.md has the text of each code and cause, as
 // client.Error prints it.
 func TestEveryErrorTextCanBeFound(t *testing.T) {
-	page, texts := read(t, "errors.md"), 0
+	page, texts := read(t, "reference/errors.md"), 0
 	for code := range api.Code(1 << 10) {
 		if text := strings.TrimPrefix((&client.Error{Code: code}).Error(), "ferry: "); !strings.HasPrefix(text, "code ") {
 			texts++

@@ -16,7 +16,7 @@ import (
 // paths. A block without a package clause continues the file before it.
 func goClientFiles(t *testing.T) (paths []string) {
 	var sources []string
-	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "go-client.md"), -1) {
+	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "guides/go-client.md"), -1) {
 		if strings.HasPrefix(block[1], "package ") {
 			sources = append(sources, "")
 		}
@@ -41,7 +41,7 @@ func TestCodeOfGoClientCompiles(t *testing.T) {
 func TestGoNamesOfPagesExist(t *testing.T) {
 	names := declared(t, "../client")
 	of := map[string]string{"client": "", "conn": "Conn.", "consumer": "Consumer.", "d": "Delivery."}
-	for _, page := range []string{"../README.md", "go-client.md", "queue-settings.md", "errors.md"} {
+	for _, page := range []string{"../README.md", "guides/go-client.md", "reference/queue-settings.md", "reference/errors.md"} {
 		uses := regexp.MustCompile(`\b(client|conn|consumer|d)\.([A-Z]\w+)`).FindAllStringSubmatch(read(t, page), -1)
 		require.NotEmpty(t, uses, page)
 		for _, use := range uses {

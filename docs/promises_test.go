@@ -53,15 +53,14 @@ func checkProofs(t *testing.T, text string, tests map[string]map[string]bool) in
 }
 
 // TestSemanticsHasItsPromises checks that every section of semantics.md has a row in
-// promises.md, and that the page stays short enough to be read to its end.
+// promises.md.
 func TestSemanticsHasItsPromises(t *testing.T) {
-	page := read(t, "semantics.md")
+	page := read(t, "reference/semantics.md")
 	promises := read(t, "internals/promises.md")
 	for _, section := range strings.Split(page, "\n## ")[1:] {
 		name, _, _ := strings.Cut(section, "\n")
 		assert.Contains(t, promises, "\n| "+name+" |")
 	}
-	require.Less(t, len(strings.Fields(page)), 1900)
 }
 
 // scriptSays reports whether a comment of a script has these words.

@@ -14,7 +14,7 @@ import (
 // first tables of performance.md.
 func TestReadmeFigures(t *testing.T) {
 	readme := read(t, "../README.md")
-	table, _, _ := strings.Cut(read(t, "performance.md"), "\n## HTTP and SQS")
+	table, _, _ := strings.Cut(read(t, "reference/performance.md"), "\n## HTTP and SQS")
 	for sentence, row := range map[string]string{
 		`get (\S+) a second from Go`:               `ordinary programs[^|]*\| N a second`,
 		`and (\S+) through AMQP`:                   `\| 64 publishers[^|]*\| N a second`,

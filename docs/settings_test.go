@@ -15,7 +15,7 @@ func TestEveryQueueSettingHasOneRow(t *testing.T) {
 	for _, s := range settings.All {
 		want = append(want, []string{s.Flag, s.Go})
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)` \\| `([\\w.]+)` \\|(?: [^|]+ \\|){2}$").FindAllStringSubmatch(read(t, "queue-settings.md"), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)` \\| `([\\w.]+)` \\|(?: [^|]+ \\|){2}$").FindAllStringSubmatch(read(t, "reference/queue-settings.md"), -1) {
 		rows = append(rows, row[1:])
 	}
 	assert.ElementsMatch(t, want, rows)

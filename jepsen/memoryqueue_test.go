@@ -24,7 +24,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/ferryfs"
 )
 
-// These tests check the table of memory queues in docs/semantics.md with real processes.
+// These tests check the table of memory queues in docs/reference/semantics.md with real processes.
 
 // snapshotWait is longer than a memory shard takes to get a message into a snapshot.
 const snapshotWait = 6500 * time.Millisecond

@@ -22,5 +22,5 @@ lint_scripts() {
 require_c
 part scripts lint_scripts
 part build build
-part tests race_tests -tags console ./docs/monitoring ./console
+part tests race_tests -tags console ./docs/operations/monitoring ./console
 finish

@@ -21,7 +21,7 @@ need eslint test -x /usr/bin/eslint
 need node-typescript test -x /usr/bin/tsc
 
 python_lint() {
-	awk '/^```/ { code = /python/; next } code' docs/tutorial.md >"$dir/shop.py"
+	awk '/^```/ { code = /python/; next } code' docs/guides/tutorial.md >"$dir/shop.py"
 	set -- examples/workers/*.py scripts/doors/testdata/*.py scripts/container/*.py "$dir/shop.py"
 	# boto3, Celery and pika have no types.
 	$python -m flake8 --max-line-length 120 "$@" &&

@@ -9,7 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 
-// Defaults of the times that end a lease, as docs/semantics.md promises them.
+// Defaults of the times that end a lease, as docs/reference/semantics.md promises them.
 const (
 	leaseDefault = 60 * time.Second
 	// graceDefault is the shortest time for which a session keeps its leases after

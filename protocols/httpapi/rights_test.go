@@ -250,4 +250,4 @@ func (s *scene) sendAs(row rightsRow, rights []string) answer {
 	return s.with("Authorization", "Bearer "+s.node.AddUser(u)).send(s.names.Replace(row.request), strings.NewReader(s.names.Replace(row.body)))
 }
 
-const manual = "../../docs/http.md"
+const manual = "../../docs/guides/http.md"

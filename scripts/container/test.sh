@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the Compose services of docs/container.md with programs for RabbitMQ and ElasticMQ, and replaces
+# Runs the Compose services of docs/guides/container.md with programs for RabbitMQ and ElasticMQ, and replaces
 # the containers in between. definitions.json is from `rabbitmqctl export_definitions` of Debian's
 # RabbitMQ 3.10.8. Needs the image, which make container-test builds.
 set -eu
@@ -37,7 +37,7 @@ trap 'exit 130' INT TERM
 
 # example N: the Nth block of YAML in the manual, with free ports on the host.
 example() {
-	awk -v n="$1" '/^```/ { code = /yaml/ && ++seen == n; next } code' docs/container.md |
+	awk -v n="$1" '/^```/ { code = /yaml/ && ++seen == n; next } code' docs/guides/container.md |
 		sed "s|ferrymq:local|$image|; s|127.0.0.1:[0-9]*:|127.0.0.1::|g"
 }
 

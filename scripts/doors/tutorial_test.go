@@ -17,11 +17,11 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 )
 
-// TestTutorial does what a reader of docs/tutorial.md does, with free ports and Debian's pika: it saves
+// TestTutorial does what a reader of docs/guides/tutorial.md does, with free ports and Debian's pika: it saves
 // the files, and types the commands into one shell.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../docs/tutorial.md")
+	text, err := os.ReadFile("../../docs/guides/tutorial.md")
 	require.NoError(t, err)
 	page, dir := withFreePorts(t, string(text)), t.TempDir()
 	for _, file := range regexp.MustCompile("(?s)Save this as `(\\S+)`:\n\n```\\w+\n(.*?)```").FindAllStringSubmatch(page, -1) {

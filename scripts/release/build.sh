@@ -84,9 +84,9 @@ package() {
 	install -D -m 644 "$2/completions/ferry.zsh" "$root/usr/share/zsh/vendor-completions/_ferry"
 	install -D -m 644 "$2/completions/ferry.fish" "$root/usr/share/fish/vendor_completions.d/ferry.fish"
 	install -D -m 644 $debian/ferry.yml "$root/etc/ferry/ferry.yml"
-	install -D -m 644 docs/operating/ferry.logrotate "$root/etc/logrotate.d/ferry"
+	install -D -m 644 docs/operations/deploy/ferry.logrotate "$root/etc/logrotate.d/ferry"
 	install -d "$root/usr/lib/systemd/system" "$root/DEBIAN"
-	sed 's|/usr/local/bin/|/usr/bin/|' docs/operating/ferry.service >"$root/usr/lib/systemd/system/ferry.service"
+	sed 's|/usr/local/bin/|/usr/bin/|' docs/operations/deploy/ferry.service >"$root/usr/lib/systemd/system/ferry.service"
 	manual "$root/usr/share/doc/ferrymq"
 	cp "$2/THIRD-PARTY.txt" "$root/usr/share/doc/ferrymq/"
 

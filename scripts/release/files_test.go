@@ -68,7 +68,7 @@ func TestEachArchiveHasTheProgramOfItsPlatform(t *testing.T) {
 				for _, module := range info.Deps {
 					require.True(t, strings.Contains(notices, module.Path+"@"+module.Version), "no licence of %s", module.Path)
 				}
-				for _, name := range []string{"README.md", "docs/operating/ferry.service", "completions/ferry.bash"} {
+				for _, name := range []string{"README.md", "docs/operations/deploy/ferry.service", "completions/ferry.bash"} {
 					require.NotEmpty(t, read(name))
 				}
 			})

@@ -20,7 +20,7 @@ func TestPodsPassTheRestrictedLevel(t *testing.T) {
 	require.NoError(t, err)
 	restricted := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
 
-	paths, err := filepath.Glob("../../docs/operating/kubernetes*.yml")
+	paths, err := filepath.Glob("../../docs/operations/deploy/kubernetes*.yml")
 	require.NoError(t, err)
 	require.NotEmpty(t, paths)
 	for _, path := range paths {

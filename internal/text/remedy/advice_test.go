@@ -51,8 +51,8 @@ func (a advice) fault() string {
 }
 
 func TestAdviceSaysWhatItDestroysAndQuotesNames(t *testing.T) {
-	all := slices.Concat(adviceOfProgram(t), linesOf(t, "console/web/*.html", ""), linesOf(t, "docs/monitoring/ferry.rules.yml", ""),
-		linesOf(t, "docs/monitoring.md", "| "), linesOf(t, "docs/cluster.md", "| "), linesOf(t, "docs/operating.md", "| "))
+	all := slices.Concat(adviceOfProgram(t), linesOf(t, "console/web/*.html", ""), linesOf(t, "docs/operations/monitoring/ferry.rules.yml", ""),
+		linesOf(t, "docs/operations/monitoring.md", "| "), linesOf(t, "docs/reference/server.md", "| "), linesOf(t, "docs/operations/clustering.md", "| "))
 	destructive := 0
 	for _, a := range all {
 		assert.Empty(t, a.fault(), "%s: %s", a.file, a.text)

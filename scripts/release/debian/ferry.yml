@@ -2,7 +2,7 @@
 #
 # As it is, this file starts a cluster of one node that listens only on this machine and lets in
 # everyone. For a secured cluster of three, change it before the first start, as the section "systemd"
-# of /usr/share/doc/ferrymq/docs/operating.md shows.
+# of /usr/share/doc/ferrymq/docs/operations/clustering.md shows.
 data: /var/lib/ferry
 # When you add nodes, replace the next line by join, with their gossip addresses.
 bootstrap-expect: 1

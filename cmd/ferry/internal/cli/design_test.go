@@ -27,21 +27,21 @@ func designed(t *testing.T, queue string, args ...string) (v view.Design) {
 	return v
 }
 
-// TestDesign checks the example of docs/choosing.md, and that a given setting replaces the
+// TestDesign checks the example of docs/guides/choosing.md, and that a given setting replaces the
 // chosen one, with a warning if it does not fit.
 func TestDesign(t *testing.T) {
 	v := designed(t, "checkout", shopFlags...)
 	require.Equal(t, []string{"ferry queue create checkout --max-messages 1500000 --max-bytes 3GiB --failure-limit 17 " +
 		"--dlq-max-messages 100000 --dedup-window 10m --dedup-capacity 700000 --breaker"}, v.Commands)
 	require.Empty(t, v.Warnings)
-	text, err := os.ReadFile("../../../../docs/choosing.md")
+	text, err := os.ReadFile("../../../../docs/guides/choosing.md")
 	require.NoError(t, err)
 	page, rows := string(text), "| setting | value | reason |\n| --- | --- | --- |\n"
 	for _, c := range v.Choices {
 		rows += fmt.Sprintf("| %s | %s | %s |\n", c.Name, c.Value, c.Reason)
 	}
 	for _, want := range []string{strings.Join(shopFlags, " "), rows, v.Commands[0], fmt.Sprintf("%s of memory and %s of disk", bytesText(v.Memory), bytesText(v.Disk))} {
-		require.True(t, strings.Contains(page, want), "docs/choosing.md must have\n%s", want)
+		require.True(t, strings.Contains(page, want), "docs/guides/choosing.md must have\n%s", want)
 	}
 
 	v = designed(t, "checkout", append([]string{"--failure-limit", "14", "--breaker=false", "--processes", "3", "--concurrency", "8"}, shopFlags...)...)

@@ -133,7 +133,7 @@ func TestExchangesStayInTheirShards(t *testing.T) {
 
 func TestReplayAsInTheManual(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/exchanges.md")
+	page, err := os.ReadFile("../../../../docs/guides/exchanges.md")
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(strings.ReplaceAll(string(page), "'", ""), "\n## Replay\n")
 	blocks := strings.Split(section, "```")

@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/server"
 )
 
-// Exit codes, documented in docs/cli.md. Programs rely on them.
+// Exit codes, documented in docs/reference/cli.md. Programs rely on them.
 const (
 	ExitOK          = 0
 	ExitFailed      = 1  // every other error

@@ -23,7 +23,7 @@ var (
 
 // mountWarnings says what FerryMQ does not take from a path.
 var mountWarnings = []struct{ path, text string }{
-	{"/var/lib/rabbitmq/mnesia", "RabbitMQ's queues, users and messages are not read: see docs/rabbitmq.md to bring them over"},
+	{"/var/lib/rabbitmq/mnesia", "RabbitMQ's queues, users and messages are not read: see docs/guides/rabbitmq.md to bring them over"},
 	{rabbitConf, "only the default user, the default vhost and the path of the definitions count"},
 	{"/etc/rabbitmq/rabbitmq.config", "it is not read: set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
 	{"/opt/elasticmq.conf", "it is not read: write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
@@ -31,7 +31,7 @@ var mountWarnings = []struct{ path, text string }{
 
 // variableWarnings says what FerryMQ does not take from a variable of Bitnami's image.
 var variableWarnings = []struct{ name, text string }{
-	{"RABBITMQ_CLUSTER_NODE_NAME", "it is not read, so this node gets neither queues nor users from that one: see docs/cluster.md"},
+	{"RABBITMQ_CLUSTER_NODE_NAME", "it is not read, so this node gets neither queues nor users from that one: see docs/reference/server.md"},
 	{"RABBITMQ_VHOSTS", "it is not read: list the vhosts in a file of definitions, and set FERRY_DEFINITIONS"},
 }
 

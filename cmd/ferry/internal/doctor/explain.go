@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Report is the result of a check. Programs rely on its JSON, which docs/cluster.md describes.
+// Report is the result of a check. Programs rely on its JSON, which docs/reference/server.md describes.
 type Report struct {
 	Data     string    `json:"data"`
 	Node     string    `json:"node"` // "": unknown
