@@ -1,7 +1,9 @@
 package docs
 
 import (
+	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -19,5 +21,26 @@ func TestFunctionsOfArchitecture(t *testing.T) {
 			names[f[1]] = declared(t, folders[f[1]])
 		}
 		assert.True(t, names[f[1]][f[2]], "there is no %s.%s", f[1], f[2])
+	}
+}
+
+// TestClientFilesOfArchitecture checks that the files in the map of the Go client exist.
+func TestClientFilesOfArchitecture(t *testing.T) {
+	_, section, _ := strings.Cut(read(t, "internals/architecture.md"), "\n## Inside the Go client\n")
+	files := regexp.MustCompile("`(\\w+\\.go)`").FindAllStringSubmatch(section, -1)
+	require.Greater(t, len(files), 40, "files were not found")
+	for _, file := range files {
+		assert.FileExists(t, "../client/"+file[1])
+	}
+}
+
+func TestArchitectureListsEveryDirectoryOfInternal(t *testing.T) {
+	page := read(t, "internals/architecture.md")
+	entries, err := os.ReadDir("../internal")
+	require.NoError(t, err)
+	for _, entry := range entries {
+		if entry.IsDir() {
+			assert.Contains(t, page, "](../../internal/"+entry.Name()+")")
+		}
 	}
 }
