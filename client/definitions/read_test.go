@@ -34,7 +34,7 @@ func mustRead(t require.TestingT, text string) *Document {
 
 // example returns the file that the manual shows.
 func example(t testing.TB) string {
-	page, err := os.ReadFile("../../docs/guides/definitions.md")
+	page, err := os.ReadFile("../../docs/reference/definitions-file.md")
 	require.NoError(t, err)
 	return regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(string(page))[1]
 }
@@ -47,7 +47,7 @@ func TestTheExampleOfTheManualIsWrittenAsItIsRead(t *testing.T) {
 }
 
 func TestTheManualHasEveryKey(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/definitions.md")
+	page, err := os.ReadFile("../../docs/reference/definitions-file.md")
 	require.NoError(t, err)
 	for _, keys := range [][]string{keysOf(shardFields), keysOf(topicFields), keysOf(exchangeFields), keysOf(bindingFields), keysOf(scheduleFields)} {
 		for _, key := range keys {

@@ -16,6 +16,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
+const manual = "../../docs/guides/http.md"
+
 // The examples with curl run in the order of their page, and print what it shows. It needs bash, curl and jq.
 func TestTheExamplesWithCurlRun(t *testing.T) {
 	t.Parallel()

@@ -97,7 +97,7 @@ var fourRights = []string{"publish", "consume", "manage", "look"}
 
 // Each route has a row here, and one in the manual that names the same rights.
 func TestEveryRouteHasItsRights(t *testing.T) {
-	page, err := os.ReadFile(manual)
+	page, err := os.ReadFile("../../docs/reference/http-api.md")
 	require.NoError(t, err)
 	stated := map[string]string{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `([A-Z]+ /[^`]+)` \\|.*\\| ([^|]+) \\|$").FindAllStringSubmatch(string(page), -1) {
@@ -249,5 +249,3 @@ func (s *scene) sendAs(row rightsRow, rights []string) answer {
 	}
 	return s.with("Authorization", "Bearer "+s.node.AddUser(u)).send(s.names.Replace(row.request), strings.NewReader(s.names.Replace(row.body)))
 }
-
-const manual = "../../docs/guides/http.md"

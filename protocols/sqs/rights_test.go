@@ -61,7 +61,7 @@ var rights = map[string]struct {
 
 func TestEveryActionHasARowOfRightsHereAndInTheManual(t *testing.T) {
 	require.Equal(t, sqs.Actions(), slices.Sorted(maps.Keys(rights)))
-	page, err := os.ReadFile("../../docs/guides/sqs.md")
+	page, err := os.ReadFile("../../docs/reference/sqs-api.md")
 	require.NoError(t, err)
 	for action, row := range rights {
 		assert.Regexp(t, regexp.MustCompile("(?m)^\\| [^|]*`"+action+"`[^|]* \\| `?"+row.needs+"`? \\|$"), string(page), action)
