@@ -13,7 +13,7 @@ import (
 func TestEveryDropReasonIsInItsTable(t *testing.T) {
 	page, err := os.ReadFile("reference/drops.md")
 	require.NoError(t, err)
-	asked, unasked, _ := strings.Cut(string(page), "Nobody has asked for these.")
+	asked, unasked, _ := strings.Cut(string(page), "### Unexpected message loss")
 	tables := map[bool]string{true: asked, false: unasked}
 	for reason := api.DropExpired; reason <= api.DropReasons; reason++ {
 		require.Contains(t, tables[reason.Asked()], "\n| `"+reason.String()+"` |")

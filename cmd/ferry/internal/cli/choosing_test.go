@@ -20,7 +20,7 @@ func TestCommandsOfPages(t *testing.T) {
 	for _, p := range design.Patterns {
 		texts = append(texts, p.Command)
 	}
-	for _, page := range []string{"README.md", "docs/guides/choosing.md", "docs/reference/errors.md", "docs/guides/go-client.md", "docs/reference/queue-settings.md", "docs/reference/server.md", "docs/operations/clustering.md", "docs/operations/scaling.md", "docs/guides/schedules.md", "docs/reference/semantics.md", "docs/reference/performance.md", "docs/internals/decisions.md"} {
+	for _, page := range []string{"README.md", "docs/guides/choosing.md", "docs/reference/errors.md", "docs/guides/go-client.md", "docs/reference/queue-settings.md", "docs/reference/server.md", "docs/operations/clustering.md", "docs/operations/scaling.md", "docs/guides/schedules.md", "docs/guides/work-queues.md", "docs/guides/retries.md", "docs/guides/dead-letters.md", "docs/guides/publish-subscribe.md", "docs/guides/request-reply.md", "docs/guides/ordering.md", "docs/guides/ttl-and-delays.md", "docs/guides/exactly-once.md", "docs/guides/backpressure.md", "docs/reference/semantics.md", "docs/reference/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		texts = append(texts, string(text))
