@@ -25,7 +25,7 @@ var (
 
 // statedRights reads the table of the manual. It returns the needs of each route, such as "PUT queues/V/Q".
 func statedRights(t *testing.T) map[string][]need {
-	page, err := os.ReadFile("../../docs/operations/access.md")
+	page, err := os.ReadFile("../../docs/reference/permissions.md")
 	require.NoError(t, err)
 	stated := map[string][]need{}
 	for _, row := range regexp.MustCompile(`(?m)^\| ((?:GET|PUT|POST|DELETE|, )+) \| (.+) \| (.+) \|$`).FindAllStringSubmatch(string(page), -1) {

@@ -1,4 +1,4 @@
-# Three secured nodes. docs/operations/clustering.md describes the secret that they need.
+# Three secured nodes. docs/operations/kubernetes.md describes the secret that they need.
 apiVersion: v1
 kind: Service
 metadata:
