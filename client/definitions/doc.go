@@ -1,6 +1,6 @@
 // Package definitions keeps the shards, queues, topics, subscriptions, exchanges, bindings and
 // schedules of a cluster in a YAML file. `ferry export` and `ferry apply` are built on it, and
-// docs/guides/definitions.md describes the file.
+// docs/reference/definitions-file.md describes the file.
 //
 // Export returns the Document of a cluster, and Write prints it. Read parses a file, and Apply makes
 // a cluster match a Document. A program can also build a Document itself.

@@ -1,4 +1,4 @@
-// Package httpapi is the HTTP/JSON door: the routes below /v1, which docs/guides/http.md and openapi.yaml
+// Package httpapi is the HTTP/JSON door: the routes below /v1, which docs/reference/http-api.md and openapi.yaml
 // describe. It translates each request into calls of the Go client. It has no queue logic, no
 // rights and no state of its own; package door logs callers in and limits them.
 //

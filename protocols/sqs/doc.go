@@ -1,6 +1,6 @@
 // Package sqs is the door for programs that speak Amazon SQS. It translates each action into calls of
 // the Go client, and has no queue logic, rights or state of its own besides a cache of one second.
-// docs/guides/sqs.md is its manual.
+// docs/reference/sqs-api.md is its manual.
 //
 // Package wire has the JSON and the Query form, so an action exists once. Package sigv4 checks
 // signatures.

@@ -31,7 +31,7 @@ var mountWarnings = []struct{ path, text string }{
 
 // variableWarnings says what FerryMQ does not take from a variable of Bitnami's image.
 var variableWarnings = []struct{ name, text string }{
-	{"RABBITMQ_CLUSTER_NODE_NAME", "it is not read, so this node gets neither queues nor users from that one: see docs/reference/server.md"},
+	{"RABBITMQ_CLUSTER_NODE_NAME", "it is not read, so this node gets neither queues nor users from that one: see docs/operations/clustering.md"},
 	{"RABBITMQ_VHOSTS", "it is not read: list the vhosts in a file of definitions, and set FERRY_DEFINITIONS"},
 }
 

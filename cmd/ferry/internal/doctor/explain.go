@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Report is the result of a check. Programs rely on its JSON, which docs/reference/server.md describes.
+// Report is the result of a check. Programs rely on its JSON, which docs/operations/recovery.md describes.
 type Report struct {
 	Data     string    `json:"data"`
 	Node     string    `json:"node"` // "": unknown
