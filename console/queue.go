@@ -35,6 +35,9 @@ type queueData struct {
 func settingsOf(q client.QueueSettings) (all []setting) {
 	for _, s := range settings.WithoutOptions() {
 		if value := s.Format(s.Get(&settings.Queue{QueueSettings: q})); value != s.Default {
+			if s.Flag == "retry-base" && q.Retry.Base > q.Retry.Max {
+				value += ", but --retry-max limits each delay to " + settings.ByFlag("retry-max").Format(q.Retry.Max)
+			}
 			all = append(all, setting{"--" + s.Flag, strings.Replace(value, "true", "on", 1)})
 		}
 	}

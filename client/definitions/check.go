@@ -154,13 +154,13 @@ func (c *checker) assignedOnce(s subject, key, name string) {
 
 func (c *checker) topic(t *Topic) {
 	c.named(t.subject(), kindQueue, t.Name)
-	c.settings(t.subject(), t.queueSettings())
+	c.settings(t.subject(), &Queue{Settings: t.queueSettings()})
 }
 
 func (c *checker) queue(q *Queue) {
 	s := q.subject()
 	c.named(s, kindQueue, q.Name)
-	c.settings(s, q.Settings)
+	c.settings(s, q)
 	c.options(q)
 	if q.Topic != "" {
 		c.subscription(q)
@@ -168,7 +168,7 @@ func (c *checker) queue(q *Queue) {
 		c.add(s, "", "a filter and required need a topic")
 	}
 	if len(q.Tenants) > 0 && !q.Settings.Fair {
-		c.needs(s, keyTenants, "fair")
+		c.conflict(s, keyTenants, "fair", "it needs %s")
 	}
 	if len(q.Tenants) > api.MaxTenants {
 		c.add(s, keyTenants, "a queue has at most %d", api.MaxTenants)
@@ -181,10 +181,10 @@ func (c *checker) queue(q *Queue) {
 	}
 }
 
-// needs adds that a key needs another one, unless that is given and could not be read.
-func (c *checker) needs(s subject, key, other string) {
+// conflict adds that a key does not fit another one, unless that is given and could not be read.
+func (c *checker) conflict(s subject, key, other, format string) {
 	if !s.gives(other) || !c.unread[s.lineOf(other)] {
-		c.add(s, key, "it needs %s", other)
+		c.add(s, key, format, other)
 	}
 }
 
@@ -201,23 +201,34 @@ func (c *checker) millis(s subject, key string, d time.Duration) {
 	}
 }
 
-func (c *checker) settings(s subject, q client.QueueSettings) {
+func (c *checker) settings(s subject, q *Queue) {
 	for _, setting := range settings.WithoutOptions() {
-		v := setting.Get(&settings.Queue{QueueSettings: q})
+		v := setting.Get(&settings.Queue{QueueSettings: q.Settings})
 		if err := setting.Check(v); err != nil {
 			c.check(s, setting.Flag, err)
 		} else if d, ok := v.(time.Duration); ok {
 			c.millis(s, setting.Flag, d)
 		}
 	}
-	if q.DispatchBurst > 0 && q.DispatchRate == 0 {
-		c.needs(s, "dispatch-burst", "dispatch-rate")
+	for _, x := range q.conflicts() {
+		if x.Note == "" {
+			c.conflict(s, x.Flag, x.Other, x.Text)
+		}
 	}
-	if q.Dedup > 0 && q.DedupCapacity == 0 {
-		c.needs(s, "dedup-window", "dedup-capacity")
-	} else if q.Dedup == 0 && q.DedupCapacity > 0 {
-		c.needs(s, "dedup-capacity", "dedup-window")
+}
+
+// conflicts returns the settings that do not fit together. A zero counts only if the file has its key.
+func (q *Queue) conflicts() []settings.Conflict {
+	own, zero, given := &settings.Queue{QueueSettings: q.Settings, QueueOptions: q.Options}, &settings.Queue{}, map[*settings.Setting]any{}
+	for _, s := range settings.All {
+		if v := s.Stored(own); q.gives(s.Flag) || v != s.Stored(zero) {
+			given[s] = v
+		}
 	}
+	if q.gives(keyRoutingKey) && !q.gives(keyExchange) {
+		delete(given, settings.Exchange) // reading the key has made it ""
+	}
+	return settings.Change{Values: given}.Conflicts(q.over(client.QueueInfo{Topic: q.Topic, Required: q.Required}))
 }
 
 func (c *checker) options(q *Queue) {
@@ -225,21 +236,12 @@ func (c *checker) options(q *Queue) {
 	if o.Owned {
 		c.add(s, "", "a queue that a session owns is no definition")
 	}
-	if s.gives("unique") && !o.Unique && o.UniqueReplace {
-		c.needs(s, "unique-replace", "unique")
-	}
 	if o.DeadLetterTarget == q.Name {
 		c.add(s, keyTarget, "a queue cannot be its own target")
 	} else if o.DeadLetterTarget != "" {
 		c.check(s, keyTarget, checkName(o.DeadLetterTarget))
 	}
-	switch route := o.DeadLetterRoute; {
-	case route == nil:
-	case o.DeadLetterTarget != "":
-		c.add(s, keyTarget, "a queue has either this or a %s", keyExchange)
-	case s.gives(keyRoutingKey) && !s.gives(keyExchange):
-		c.add(s, keyRoutingKey, `it needs %s, which is "" for the default exchange`, keyExchange)
-	case route.Exchange != "":
+	if route := o.DeadLetterRoute; route != nil && route.Exchange != "" {
 		c.check(s, keyExchange, checkName(route.Exchange))
 	}
 	if fault := o.Rules().Fault(); fault != "" {
@@ -262,12 +264,6 @@ func (c *checker) subscription(q *Queue) {
 	c.check(s, "topic", checkName(q.Topic))
 	if q.Filter != "" {
 		c.check(s, "filter", client.CheckFilter(q.Filter))
-	}
-	switch overflow := q.Settings.Overflow; {
-	case overflow == client.OverflowReject && s.gives("overflow") && !q.Required:
-		c.add(s, "overflow", "a subscription that refuses messages needs `required: true`")
-	case overflow == client.OverflowDropNew && q.Required:
-		c.add(s, "overflow", "a required subscription would miss messages; it takes reject or drop-oldest")
 	}
 	if q.Settings.Dedup != 0 || !q.Options.Rules().FitSubscription() {
 		c.add(s, "", "it has a deduplication window or an option that only a queue can have")

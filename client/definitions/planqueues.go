@@ -62,6 +62,11 @@ func planQueues(p *plan) {
 		checkReferences(p, &q)
 		p.noteExpiry(&q)
 		p.noteOverflow(&q)
+		for _, x := range q.conflicts() {
+			if x.Note != "" {
+				p.note(q.subject(), x.Flag, x.Note, x.Other)
+			}
+		}
 		switch s, have := q.subject(), p.have.queues[q.Name]; {
 		case p.have.topics[q.Name] != nil:
 			p.add(s, "", "a topic has this name: %s", recreate)

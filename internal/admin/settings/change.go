@@ -73,55 +73,59 @@ func (c Change) Operation() client.QueueChange {
 // Misfit is the error of settings that do not fit together. Each of its lines begins with a setting.
 type Misfit struct{ error }
 
-// misfits collects the lines of a Misfit.
-type misfits []error
-
-func (m *misfits) addIf(wrong bool, format string, args ...any) {
-	if wrong {
-		*m = append(*m, fmt.Errorf(format, args...))
-	}
+// Conflict is a setting that does not fit another one.
+type Conflict struct {
+	Flag, Other string
+	Text        string // follows the name of Flag, and has %s for that of Other
+	Note        string // if set, files may have the conflict, and get this text in place of a refusal
 }
 
-func (m misfits) err() error {
-	if m == nil {
+func (c Change) misfit(all []Conflict) error {
+	if all == nil {
 		return nil
 	}
-	return Misfit{errors.Join(m...)}
+	var lines []error
+	for _, x := range all {
+		lines = append(lines, fmt.Errorf("%s: "+x.Text, c.name(x.Flag), c.name(x.Other)))
+	}
+	return Misfit{errors.Join(lines...)}
 }
 
 // Check returns a Misfit if the given settings contradict each other, whatever the queue has.
-func (c Change) Check() error { return c.contradictions().err() }
+func (c Change) Check() error { return c.misfit(c.Conflicts(&client.QueueInfo{})) }
 
-func (c Change) contradictions() (m misfits) {
-	q, exchange := c.given(), c.name(Exchange.Flag)
-	m.addIf(q.UniqueReplace && c.has("unique") && !q.Unique, "unique is switched off, but replacing waiting messages needs it")
-	m.addIf(q.DeadLetterTarget != "" && c.Values[Exchange] != nil, "%s: a queue has either this or %s", c.name(Target.Flag), exchange)
-	m.addIf(c.Values[Key] != nil && c.Values[Exchange] == nil, "%s: it needs %s", c.name(Key.Flag), exchange)
-	m.addIf(c.Values[Exchange] == "" && c.Values[Key] == nil, `%s: "" is the default exchange, which needs a queue as %s; an empty %s removes the exchange`,
-		exchange, c.name(Key.Flag), c.name(Target.Flag))
-	return m
-}
-
-// fit returns a Misfit if a given setting does not fit the others in q, the queue after the change.
-func (c Change) fit(q *client.QueueInfo) error {
-	m, s := c.contradictions(), Of(q)
-	needs := func(wrong bool, flag, other string) { m.addIf(wrong, "%s: it needs %s", c.name(flag), c.name(other)) }
+// Conflicts has all checks between settings. It returns the given settings that do not fit each other, or
+// those of q, the queue after the change.
+func (c Change) Conflicts(q *client.QueueInfo) (all []Conflict) {
+	add := func(wrong bool, flag, other, text, note string) {
+		if wrong {
+			all = append(all, Conflict{flag, other, text, note})
+		}
+	}
+	given, s, exchange, key := c.given(), Of(q), c.Values[Exchange], c.Values[Key]
+	add(given.UniqueReplace && c.has("unique") && !given.Unique, "unique-replace", "unique", "it needs %s, but unique is switched off", "")
+	add(given.DeadLetterTarget != "" && exchange != nil, Target.Flag, Exchange.Flag, "a queue has either this or %s", "")
+	add(key != nil && exchange == nil, Key.Flag, Exchange.Flag, `it needs %s, which is "" for the default exchange`, "")
+	add(exchange == "" && key == nil, Exchange.Flag, Key.Flag,
+		`"" is the default exchange, which needs a queue as %s; an empty `+c.name(Target.Flag)+" removes the exchange",
+		`"" is the default exchange: without %s, each dead letter goes to the queue that its own routing key names`)
 	if c.has("retry-base") || c.has("retry-max") {
 		base, most := ByFlag("retry-base").Get(s).(time.Duration), ByFlag("retry-max").Get(s).(time.Duration)
-		m.addIf(base > most, "%s: %v is above %s, %v", c.name("retry-base"), base, c.name("retry-max"), most)
+		above := fmt.Sprintf("%v is above %%s, %v", base, most)
+		add(base > most, "retry-base", "retry-max", above, above+", and no retry waits longer than that: raise retry-max")
 	}
-	needs(c.has("dispatch-burst") && s.DispatchBurst > 0 && s.DispatchRate == 0, "dispatch-burst", "dispatch-rate")
+	add(c.has("dispatch-burst") && s.DispatchBurst > 0 && s.DispatchRate == 0, "dispatch-burst", "dispatch-rate", "it needs %s", "")
 	if c.has("dedup-window") || c.has("dedup-capacity") {
-		needs(s.Dedup > 0 && s.DedupCapacity == 0, "dedup-window", "dedup-capacity")
-		needs(s.Dedup == 0 && s.DedupCapacity > 0, "dedup-capacity", "dedup-window")
+		add(s.Dedup > 0 && s.DedupCapacity == 0, "dedup-window", "dedup-capacity", "it needs %s", "")
+		add(s.Dedup == 0 && s.DedupCapacity > 0, "dedup-capacity", "dedup-window", "it needs %s", "")
 	}
-	if overflow := c.name(Overflow.Flag); q.Topic != "" && c.has(Overflow.Flag) {
-		m.addIf(s.Overflow == client.OverflowReject && !q.Required,
-			"%s reject: a subscription that refuses messages needs %s", overflow, c.name("required"))
-		m.addIf(s.Overflow == client.OverflowDropNew && q.Required,
-			"%s drop-new: a required subscription would miss messages; it takes reject or drop-oldest", overflow)
+	if q.Topic != "" && c.has(Overflow.Flag) {
+		add(s.Overflow == client.OverflowReject && !q.Required, Overflow.Flag, "required",
+			"a subscription that refuses messages needs %s to be set", "")
+		add(s.Overflow == client.OverflowDropNew && q.Required, Overflow.Flag, "required",
+			"drop-new would miss messages; with %s, a subscription takes reject or drop-oldest", "")
 	}
-	return m.err()
+	return all
 }
 
 // Over returns q with the given settings.
@@ -134,7 +138,7 @@ func (c Change) Over(q client.QueueInfo) (client.QueueInfo, error) {
 	if c.has(Durability.Flag) {
 		q.Settings.Durability = op.Settings.Durability
 	}
-	return q, c.fit(&q)
+	return q, c.misfit(c.Conflicts(&q))
 }
 
 // Queue returns the settings of a new queue. A given overflow policy also governs a given limit of ready

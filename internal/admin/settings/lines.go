@@ -130,12 +130,14 @@ func (q *Queue) ttlText() string {
 }
 
 func (q *Queue) retryText() string {
-	switch r := q.Retry; r.Kind {
-	case client.RetryImmediate:
+	switch r := q.Retry; {
+	case r.Kind == client.RetryImmediate:
 		return r.Kind.String()
-	case client.RetryFixed:
+	case r.Base > r.Max:
+		return fmt.Sprintf("%v: %v each time, because retry-max limits the retry-base of %v", r.Kind, r.Max, r.Base)
+	case r.Kind == client.RetryFixed:
 		return fmt.Sprintf("%v: %v", r.Kind, r.Base)
-	case client.RetryExponential:
+	case r.Kind == client.RetryExponential:
 		return fmt.Sprintf("%v: %v, each %d times the one before, at most %v", r.Kind, r.Base, r.Factor, r.Max)
 	default:
 		return fmt.Sprintf("%v: %v, at most %v", r.Kind, r.Base, r.Max)

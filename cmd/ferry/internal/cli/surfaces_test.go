@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -57,6 +58,12 @@ func (s surfaces) queue(name string) *client.QueueInfo {
 }
 
 func (s surfaces) request(method, path string, h http.Header, body any) string {
+	status, text := s.answer(method, path, h, body)
+	require.Less(s, status, 300, text)
+	return text
+}
+
+func (s surfaces) answer(method, path string, h http.Header, body any) (status int, _ string) {
 	var text []byte
 	if body != nil {
 		text, _ = json.Marshal(body)
@@ -69,8 +76,7 @@ func (s surfaces) request(method, path string, h http.Header, body any) string {
 	defer answer.Body.Close()
 	text, err = io.ReadAll(answer.Body)
 	require.NoError(s, err)
-	require.Less(s, answer.StatusCode, 300, "%s", text)
-	return string(text)
+	return answer.StatusCode, string(text)
 }
 
 func (s surfaces) sqs(action, queue, field string, value any) string {
@@ -237,6 +243,73 @@ func TestEverySettingPassesThroughEverySurface(t *testing.T) {
 				require.NoError(s, s.node.Conn.DeleteQueue(s.Context(), q))
 			}
 		})
+	}
+}
+
+func TestEverySurfaceReportsSettingsThatContradictEachOther(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	s.want(ExitOK, "apply -", "topics: [{name: events}]\nqueues: [{name: old}]\nsubscriptions: [{name: lax, topic: events}, {name: strict, topic: events, required: true}]")
+	for _, c := range []struct {
+		queues string // "new" does not exist
+		given  settingTexts
+		says   string // a pattern for the names of flags, fields and keys
+		noted  bool   // a file applies all the same
+		noForm bool   // a form cannot tell this value from an untouched field
+	}{
+		{queues: "new old lax", given: settingTexts{"retry": "fixed", "retry-base": "1h"}, says: `1h0m0s is above -*retry.max`, noted: true},
+		{queues: "new old", given: settingTexts{"retry-max": "500ms"}, says: `1s is above -*retry.max`, noted: true},
+		{queues: "new old lax", given: settingTexts{"dispatch-burst": "5"}, says: `it needs -*dispatch.rate`},
+		{queues: "new old", given: settingTexts{"dedup-window": "1m"}, says: `it needs -*dedup.capacity`},
+		{queues: "new old", given: settingTexts{"dedup-capacity": "5"}, says: `it needs -*dedup.window`},
+		{queues: "new old", given: settingTexts{"unique": "false", "unique-replace": "true"}, says: `unique is switched off`, noForm: true},
+		{queues: "new old", given: settingTexts{"dead-letter-to": "lax", "dead-letter-exchange": "x"}, says: `either this or -*dead.letter.exchange`},
+		{queues: "new old", given: settingTexts{"dead-letter-key": "k"}, says: `it needs -*dead.letter.exchange`},
+		{queues: "new old", given: settingTexts{"dead-letter-exchange": ""}, says: `is the default exchange.*dead.letter.key`, noted: true},
+		{queues: "lax", given: settingTexts{"overflow": "reject"}, says: `refuses messages needs -*required`},
+		{queues: "strict", given: settingTexts{"overflow": "drop-new"}, says: `would miss messages`},
+	} {
+		for q := range strings.FieldsSeq(c.queues) {
+			s.run(q+" "+c.says, func(s surfaces) {
+				before, body := s.export(), map[string]any{}
+				command, method, page, form := "queue create ", "PUT", "do/create", url.Values{"queue": {q}}
+				if q != "new" {
+					command, method, page, form = "queue update ", "PATCH", "do/settings", s.form(q)
+				}
+				for flag, text := range c.given {
+					body[settings.ByFlag(flag).Field] = s.inJSON(settings.ByFlag(flag), text)
+					form.Set(flag, cmp.Or(text, `""`))
+				}
+				assert.Regexp(s, c.says, s.want(ExitUsage, command+q+c.given.join(" --%s=%s")))
+				status, text := s.answer(method, "/v1/queues/"+q, nil, body)
+				assert.Equal(s, http.StatusBadRequest, status)
+				assert.Regexp(s, c.says, text)
+				if !c.noForm {
+					assert.Regexp(s, c.says, s.page("POST", page, form).Body.String())
+				}
+				file := "queues: [{name: " + q
+				if q == "lax" || q == "strict" {
+					file = fmt.Sprintf("subscriptions: [{name: %s, topic: events, required: %t", q, q == "strict")
+				}
+				r := ferryContext(s.Context(), s.env, file+c.given.join(", %s: %q")+"}]", "apply", "--dry-run", "-")
+				assert.Equal(s, c.noted, r.code == ExitDiffers, r.err)
+				assert.Regexp(s, c.says, r.out+r.err)
+				assert.Equal(s, before, s.export())
+			})
+		}
+	}
+}
+
+func TestTheRetryDelayInForceIsShown(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	for _, kind := range []string{"fixed", "linear", "exponential"} {
+		s.byFile(kind, settingTexts{"retry": kind, "retry-base": "1h"}, false)
+		s.byFlags(kind, settingTexts{"lease": "5s"}, true) // other settings can still be changed
+		assert.Contains(s, s.want(ExitOK, "queue show "+kind), kind+": 5m0s each time")
+		assert.Contains(s, s.page("GET", "queues/"+kind, nil).Body.String(), "limits each delay to 5m")
+		s.byFlags(kind, settingTexts{"retry-max": "1h"}, true)
+		assert.Contains(s, s.want(ExitOK, "queue show "+kind), kind+": 1h0m0s")
 	}
 }
 
