@@ -1,6 +1,7 @@
 package management
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
 // Routes returns the patterns of all routes.
@@ -110,6 +112,21 @@ func TestManyRequestsForOneListHoldUpNoOther(t *testing.T) {
 		require.ErrorContains(t, take("ann", "/api/queues"), "try again")
 		require.NoError(t, take("ann", "/api/queues"), "a turn ends while it waits")
 	})
+}
+
+// RunWithoutTurn runs a GET request whose caller does not wait, while equal requests have all turns.
+func RunWithoutTurn(t *testing.T, conn *client.Conn, path string) error {
+	ctx, cancel := context.WithCancel(t.Context())
+	c := &call{Request: &door.Request{HTTP: httptest.NewRequestWithContext(ctx, "GET", path, nil)}, Door: &Door{turns: newTurns()}, conn: conn}
+	cancel()
+	for range maxAlike {
+		_, err := c.turns.take(t.Context(), c.user(), path)
+		require.NoError(t, err)
+	}
+	r, _, err := find("GET", path)
+	require.NoError(t, err)
+	require.NotPanics(t, func() { err = c.run(r) }, "the request has no port, so it must not get as far as reserving memory")
+	return err
 }
 
 func FuzzPathsKeepAnyName(f *testing.F) {

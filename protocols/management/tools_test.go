@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/protocols/management"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -184,7 +185,7 @@ func TestOnlyTheKeysInForceAreEffective(t *testing.T) {
 	c.want(201, `PUT policies/%2F/p {"pattern": "", "definition": {"max-length": 3, "message-ttl": 0, "dead-letter-exchange": "x"}}`)
 	c.want(201, `PUT queues/%2F/q {"arguments": {"x-max-length": 2}}`)
 	c.get("queues/%2F/q").has(`{"effective_policy_definition": {"max-length": 3, "message-ttl": 0, "dead-letter-exchange": "x"}}`)
-	require.NoError(t, n.Conn.ChangeQueueOptions(t.Context(), "q", client.OptionsChange{RemoveRules: api.RuleMaxReady | api.RuleDeadLetterRoute}))
+	require.NoError(t, n.Conn.ChangeQueue(t.Context(), "q", client.QueueChange{OptionsChange: client.OptionsChange{RemoveRules: api.RuleMaxReady | api.RuleDeadLetterRoute}}))
 	c.get("queues/%2F/q").has(`{"effective_policy_definition": {"message-ttl": 0}}`)
 }
 
@@ -326,4 +327,11 @@ func TestToolsDeclareInAVhostInMemory(t *testing.T) {
 	q, err := n.Conn.Queue(t.Context(), "vhost.fast.clicks")
 	require.NoError(t, err)
 	require.Equal(t, client.DurabilityMemory, q.Durability)
+}
+
+func TestLargeRequestsTakeNoMemoryBeforeTheirTurn(t *testing.T) {
+	_, n := start(t)
+	for _, path := range []string{"/api/overview", "/api/queues", "/api/bindings"} {
+		require.ErrorContains(t, management.RunWithoutTurn(t, n.Conn, path), "too many requests for this path")
+	}
 }
