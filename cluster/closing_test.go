@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/transport"
@@ -93,7 +94,7 @@ func TestClosingLeaderEndsTheTransferOfASnapshot(t *testing.T) {
 func TestClosingEndsDialsToAFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layer := raftio.NewStreamLayer("a-00000001@a:1", func(ctx context.Context, server, addr string) (net.Conn, error) {
-			return DialRaft(ctx, frozenNetwork{}, nil, server, addr, transport.Preface{}, nil)
+			return link.DialRaft(ctx, frozenNetwork{}, nil, server, addr, transport.Preface{}, nil)
 		})
 		began := time.Now()
 		time.AfterFunc(time.Millisecond, func() { assert.NoError(t, layer.Close()) })

@@ -20,9 +20,12 @@
 // Where to start reading about a group:
 //
 //	group.go            one replica of one group: how it is put together, and closed
+//	options.go          its options; errors.go: the errors of the package
 //	propose.go          proposals, and the meaning of their errors
+//	gate.go             holds or refuses new proposals, for a backup or at the end of a leadership
 //	verify.go           linearizable reads; confirm.go: the answers of followers that they need
 //	leadership.go       the beginning and end of a leadership, leadership transfer
+//	termwatch.go        detects a leader that changes too often
 //	adapter.go          raft.FSM for an fsm.State; applied.go, digests.go, attributes.go
 //	unload.go           frees the state while a snapshot from the leader is decoded
 //	room.go             the disk space of this replica and of the other voters
@@ -31,17 +34,22 @@
 //	unfit.go            why the cluster must not rely on a replica that runs
 //	history.go          stops a replica whose leader lacks committed entries
 //	copies.go           backups that clients read (backup.go) and restore (restore.go)
+//	restoreaccess.go    the users after a restore
 //	recover.go          a new cluster from the data of one node
 //	borrow.go           the rule of all recoveries: damaged messages come from the other copies
 //
 // And about a node:
 //
 //	node.go             its lifecycle; bootstrap.go: the first start; membership.go: finds other nodes
+//	nodeoptions.go      its options; discovery.go: what it needs of gossip
 //	identity.go         its name and IDs (serverid.go), and their files (identityfile.go)
 //	replicaset.go       opens and closes its replicas; replica.go: one of them
 //	agent.go            keeps the node in the layout
 //	keeper.go           replaces, adds and ends the replica of one shard; found.go, source.go
 //	steward.go          what the layout asks of a shard's leader
+//	placement.go        whether the node has the memory and disk space for another replica
+//	backupshards.go     assembles a backup of all shards; backupsection.go: the part of each leader
+//	restoreshards.go    restores them; restoresection.go: one shard; restoreroom.go: whether they fit
 //	roster.go           the servers that the other nodes run, and those that they have wiped
 //	requests.go         the requests between nodes; control.go: those of an operator
 //	join.go             a replica joins its group; admit.go: two nodes with one name
@@ -51,6 +59,8 @@
 //	failover.go         an immediate election when the leader's process has ended
 //	processes.go        the end of the sessions that are tied to a process
 //	quorum.go           reachable voters, and how many more nodes may fail; status.go
+//	metrics.go          its metrics; raftmetrics.go: those of hashicorp/raft
+//	aliases.go          the names of the internal packages that other packages need
 //
 // Facts that are not obvious and have caused bugs:
 //

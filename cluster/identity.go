@@ -17,6 +17,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
@@ -366,7 +367,7 @@ func (x *identity) update(f func(*Identity)) error {
 	return nil
 }
 
-// adopt sets the cluster ID. It returns ErrWrongCluster if the node already has another
+// adopt sets the cluster ID. It returns link.ErrWrongCluster if the node already has another
 // one.
 func (x *identity) adopt(cluster [16]byte) error {
 	wrong := false
@@ -377,7 +378,7 @@ func (x *identity) adopt(cluster [16]byte) error {
 		wrong = id.ClusterID != cluster
 	})
 	if err == nil && wrong {
-		err = fmt.Errorf("%w: %x, this is %x", ErrWrongCluster, cluster, x.get().ClusterID)
+		err = fmt.Errorf("%w: %x, this is %x", link.ErrWrongCluster, cluster, x.get().ClusterID)
 	}
 	return err
 }

@@ -97,7 +97,7 @@ func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
 		require.NoError(t, err)
 		sender.Started()
 		require.NoError(t, damage(b.snaps(l), name))
-		has, err := link.Ask[BodyFilesRequest, BodyFilesReply](t.Context(), l.peers, l.name, RequestBodyFiles, BodyFilesRequest{Names: []string{name}})
+		has, err := link.Ask[snapshot.BodyFilesRequest, snapshot.BodyFilesReply](t.Context(), l.peers, l.name, snapshot.RequestBodyFiles, snapshot.BodyFilesRequest{Names: []string{name}})
 		require.NoError(t, err)
 		require.Empty(t, has.Names, "a receiver must ask for the file again")
 		_, _, err = sender.Open(newestSnapshot(t, l.Group(0)).ID)

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -42,7 +43,7 @@ type StoreRequest struct {
 
 // NodeHandler receives the events of a node. The broker implements it.
 type NodeHandler interface {
-	PeerHandler
+	link.Handler
 
 	// ReplicaOpened is called for a replica that opens after Node.Start, before its first
 	// LeaderChanged. It replaces an earlier replica of its group, which is closed by then.
@@ -116,7 +117,7 @@ type NodeOptions struct {
 	Tracer   func(group uint32) Tracer // see GroupOptions; default: none
 
 	Group GroupOptions // timeouts and sizes of all groups; NewNode sets the other fields
-	Peers PeersOptions // the same for links
+	Peers link.Options // the same for links
 
 	MembershipEvery time.Duration // default 500 ms
 	Logger          *slog.Logger
