@@ -20,7 +20,9 @@
 //	apply.go, budget.go                        the order of work in every entry, and its limits
 //	operation.go                               operation numbers and stored results
 //	publish.go, settle.go, plan.go             the operations of clients; a commit is all or nothing
-//	queue.go, settings.go, operator.go         those of operators
+//	chain.go                                   publishes that keep their order after a refusal
+//	queue.go, settings.go, operator.go         the operations of operators
+//	change.go, edit.go                         changes of an existing queue; of a stored message
 //	session.go, consumer.go                    sessions and consumers
 //	process.go                                 sessions that end with the process of their node
 //	credit.go, sole.go                         how much a consumer may hold; a consumer that locks others out
@@ -34,7 +36,10 @@
 //	garbage.go                                 messages of purged and deleted queues are removed in pieces
 //	snapshot.go, snapshot_*.go, restore.go     the whole state as bytes, and back
 //	salvage.go                                 a state whose files are damaged
+//	newcluster.go, split.go                    a copied state starts a new cluster, or is split into shards
+//	definitions.go, hollow.go                  copies of a state without messages; without queues
 //	view.go, browse.go, explain*.go, trace.go  what readers see
+//	counts.go, age.go, shardlimits.go          counters, the age of waiting messages, and the use of limits
 //	offer.go                                   what a take would get, for watches
 //	forwarding.go                              which dead letters can be moved to their target
 //	letters.go                                 dead letters that leave through an exchange
@@ -44,16 +49,20 @@
 //
 //	deadletter.go                              messages that failed finally
 //	letterexpiry.go                            dead letters that expire
+//	origin.go                                  where a forwarded dead letter came from
 //	subqueue.go, group.go, turns.go            subqueues: message groups, priorities and fair tenants
 //	rotation.go                                which consumer gets a message
 //	isolation.go                               messages that may crash their consumers
 //	idindex.go                                 where the message with an ID is
 //	overflow.go, capacity.go                   full queues; messages that never fit
 //	access.go                                  users, and what ends when they lose a right
+//	certificates.go                            whether a user may log in with a certificate
+//	feeds.go                                   the owners of subscriptions, bindings, schedules and dead-letter targets
+//	policies.go                                RabbitMQ's policies and operator policies
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	options.go                                 labels and the dead-letter target of a queue
-//	refusedletters.go                          dead letters that count against these limits
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
+//	refusedletters.go                          dead letters that count against these limits
 //	dedup.go                                   deduplication
 //	unique*.go, package unique                 unique jobs: IDs that are taken while their messages are in the queue
 //	topic.go, request.go                       subscriptions; requests and their answers

@@ -18,7 +18,7 @@ type Amend struct {
 	Items    []api.AmendItem
 	Record   []byte // AmendEdit: the new record
 	// DedupIDs is set by a node if AmendMove or AmendRequeue brings messages into a queue with unique
-	// jobs, see fsm.RecordsToIdentify. The client does not send it.
+	// jobs, see fsm.View.RecordsToIdentify. The client does not send it.
 	DedupIDs []byte
 }
 

@@ -20,7 +20,7 @@ import (
 // Limits of a request.
 const (
 	// RequestTimeout is the time for each of these: to send a request, for the work on it besides the
-	// wait of a take, and to read the answer. Sending and reading get it anew after each progressBytes,
+	// wait of a take, and to read the answer. Sending and reading get it again after each progressBytes,
 	// except for a large message, which holds all its memory from the start.
 	RequestTimeout = 10 * time.Second
 	headerTimeout  = 5 * time.Second
