@@ -29,7 +29,7 @@ func newRouting(t *testing.T, failed client.QueueOptions, bodies ...string) *tak
 	require.NoError(t, err)
 	require.NoError(t, s.near.Bind(ctx, client.Binding{Source: "dlx", Destination: "failed"}))
 	route := client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{Exchange: "dlx"}}
-	require.NoError(t, s.far.ChangeQueueOptions(ctx, "q", client.OptionsChange{SetRules: route.Rules()}))
+	require.NoError(t, s.far.ChangeQueue(ctx, "q", client.QueueChange{OptionsChange: client.OptionsChange{SetRules: route.Rules()}}))
 	return s
 }
 
@@ -114,9 +114,9 @@ func TestQueueExpiresWhenItsLastLetterIsRouted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newRouting(t, client.QueueOptions{MaxReady: new(uint64(0)), RefuseWhenFull: true}, "a"), t.Context()
 		s.reject(1)
-		require.NoError(t, s.near.ChangeQueueOptions(ctx, "q", client.OptionsChange{SetRules: client.QueueRules{ExpiresAfterMs: 100}}))
+		require.NoError(t, s.near.ChangeQueue(ctx, "q", client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{ExpiresAfterMs: 100}}}))
 		require.Equal(t, []string{"a"}, s.contents("q.dlq"))
-		require.NoError(t, s.near.ChangeQueueOptions(ctx, "failed", client.OptionsChange{RemoveRules: api.RuleMaxReady}))
+		require.NoError(t, s.near.ChangeQueue(ctx, "failed", client.QueueChange{OptionsChange: client.OptionsChange{RemoveRules: api.RuleMaxReady}}))
 		time.Sleep(time.Second)
 		require.Equal(t, []string{"a"}, s.contents("failed"))
 		_, err := s.near.Queue(ctx, "q")
@@ -204,7 +204,7 @@ func TestEachDeadLetterIsRoutedOnceInFaults(t *testing.T) {
 			require.NoError(t, err)
 			s.reject(1000)
 			s.reject(1000)
-			require.NoError(t, s.near.ChangeQueueOptions(t.Context(), "failed", client.OptionsChange{RemoveRules: api.RuleMaxReady}))
+			require.NoError(t, s.near.ChangeQueue(t.Context(), "failed", client.QueueChange{OptionsChange: client.OptionsChange{RemoveRules: api.RuleMaxReady}}))
 			for range 100 {
 				time.Sleep(time.Duration(r.Int64N(int64(5 * commitTime))))
 				s.disturb(r)

@@ -17,7 +17,7 @@ import (
 // newJobs returns a stage whose queue q has these options.
 func newJobs(t *testing.T, o client.QueueOptions) *takeStage {
 	s := newTakeStage(t, client.QueueSettings{})
-	require.NoError(t, s.far.ChangeQueueOptions(t.Context(), "q", client.OptionsChange{SetRules: o.Rules()}))
+	require.NoError(t, s.far.ChangeQueue(t.Context(), "q", client.QueueChange{OptionsChange: client.OptionsChange{SetRules: o.Rules()}}))
 	return s
 }
 

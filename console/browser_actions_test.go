@@ -112,6 +112,7 @@ func changesSettings(u user) {
 
 	want := u.queue("shared")
 	want.Settings.MaxMessages, want.Settings.Lease = 77, 5*time.Minute
+	//lint:ignore SA1019 programs use it
 	require.NoError(u, u.conn.UpdateQueue(u.Context(), "shared", want.Settings))
 	u.refused("lease", `changed this to "5m"`)
 	require.Equal(u, want.Settings, u.queue("shared").Settings)

@@ -63,6 +63,7 @@ func TestSettingsKeepAChangeThatIsMadeWhileTheOptionsAreSaved(t *testing.T) {
 	require.NoError(t, other.CreateQueue(ctx, "jobs", client.QueueSettings{}))
 	meanwhile := sync.OnceFunc(func() {
 		assert.NoError(t, other.CreateQueue(ctx, "failed-jobs", client.QueueSettings{}))
+		//lint:ignore SA1019 programs use it
 		assert.NoError(t, other.UpdateQueue(ctx, "jobs", client.QueueSettings{MaxMessages: 77}))
 	})
 	c := console.New(console.Options{Write: true, Conn: node.Connect(client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {

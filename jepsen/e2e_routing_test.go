@@ -88,7 +88,9 @@ func (r routing) worksInMemory(t *testing.T) {
 	info, err := conn.Queue(r.ctx, "count")
 	require.NoError(t, err)
 	require.EqualValues(t, 2, info.Ready)
+	//lint:ignore SA1019 programs use it
 	require.NoError(t, conn.UpdateQueue(r.ctx, "count", info.Settings))
+	//lint:ignore SA1019 programs use it
 	require.ErrorIs(t, conn.UpdateQueue(r.ctx, "count", client.QueueSettings{}), client.ErrOtherDurability)
 }
 

@@ -131,6 +131,7 @@ func TestRestartOnlyCreatesWhatIsMissing(t *testing.T) {
 	flags := []string{"--data", t.TempDir(), "--definitions", definitionsFile(t, "queues: [{name: gone}, {name: changed, ttl: 1h}]")}
 	n := doortest.Start(t, flags...)
 	require.NoError(t, n.Conn.DeleteQueue(ctx, "gone"))
+	//lint:ignore SA1019 programs use it
 	require.NoError(t, n.Conn.UpdateQueue(ctx, "changed", client.QueueSettings{TTL: time.Minute}))
 	require.NoError(t, n.Conn.Close())
 	n.Stop()

@@ -122,6 +122,7 @@ func TestEachCallNeedsExactlyItsRights(t *testing.T) {
 		{"publish=to", func(u conn) error { return errorOf(u.Request(step(t), "to", m)) }},
 		{"publish=q", func(u conn) error { tx := u.NewTx(); tx.Publish("q", m); return errorOf(tx.Commit(ctx)) }},
 		{"manage=r", func(u conn) error { return u.CreateQueue(ctx, "r", settings) }},
+		//lint:ignore SA1019 programs use it
 		{"manage=r", func(u conn) error { return u.UpdateQueue(ctx, "r", settings) }},
 		{"manage=r", func(u conn) error { return errorOf(u.PurgeQueue(ctx, "r")) }},
 		{"manage=r", func(u conn) error { return u.PauseQueue(ctx, "r") }},

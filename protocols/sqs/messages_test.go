@@ -261,7 +261,7 @@ func fifoDeduplication(c *caller) {
 
 func uniqueJobs(c *caller) {
 	q := c.queue()
-	require.NoError(c, c.node.Conn.ChangeQueueOptions(c.Context(), q, client.OptionsChange{SetRules: client.QueueRules{Unique: true}}))
+	require.NoError(c, c.node.Conn.ChangeQueue(c.Context(), q, client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{Unique: true}}}))
 	first := c.send(q, "first", "MessageDeduplicationId", "1")
 	assert.Equal(c, first.MessageID, c.send(q, "other", "MessageDeduplicationId", "1").MessageID)
 	c.delete(q, c.one(q))

@@ -198,5 +198,5 @@ func cancelMessageMoveTask(c *call, in *taskRef) (any, error) {
 		return nil, wire.ResourceNotFound.Errorf("the task has ended, or does not exist")
 	}
 	change := client.OptionsChange{SetLabels: map[string]string{t.label() + cancelSuffix: ""}}
-	return &movedCount{&t.Moved}, c.conn.ChangeQueueOptions(c.context(), t.source, change)
+	return &movedCount{&t.Moved}, changeLabels(c.context(), c.conn, t.source, change)
 }

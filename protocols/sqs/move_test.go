@@ -172,7 +172,7 @@ func nodeIsSilent(c *caller) {
 	q, dead := c.deadLetterQueue(1)
 	savedAgo := func(d time.Duration) {
 		labels := attributes("sqs.move.1", fmt.Sprintf(`{"status":"RUNNING","saved":%d}`, time.Now().Add(-d).UnixMilli()), "sqs.move.2", "no JSON")
-		require.NoError(c, c.node.Conn.ChangeQueueOptions(c.Context(), dead, client.OptionsChange{SetLabels: labels}))
+		require.NoError(c, c.node.Conn.ChangeQueue(c.Context(), dead, client.QueueChange{OptionsChange: client.OptionsChange{SetLabels: labels}}))
 	}
 	savedAgo(0)
 	c.refused("InvalidParameterValue", "already", startMove, slowly(dead, q))

@@ -282,6 +282,7 @@ func longerRetention(c *caller) {
 	c.send(q, "newest")
 	assert.Equal(c, []float64{2, 10, 2}, hoursLeft())
 
+	//lint:ignore SA1019 programs use it
 	require.NoError(c, c.node.Conn.UpdateQueue(c.Context(), q, client.QueueSettings{TTL: time.Minute, Fair: true}))
 	assert.Equal(c, "7200", c.attributes(q)[retention], "the minimum age counts")
 }
@@ -357,7 +358,7 @@ func notOffered(c *caller) {
 
 func optionsAreKept(c *caller) {
 	q, conn, rules := c.queue(), c.node.Conn, client.QueueRules{Unique: true, UniqueReplace: true, DeadLetterTTLMs: 60_000, MinAgeMs: 5000}
-	require.NoError(c, conn.ChangeQueueOptions(c.Context(), q, client.OptionsChange{SetRules: rules}))
+	require.NoError(c, conn.ChangeQueue(c.Context(), q, client.QueueChange{OptionsChange: client.OptionsChange{SetRules: rules}}))
 	_, err := conn.Schedules().Create(c.Context(), client.Schedule{Target: q, Name: "daily", Every: 24 * time.Hour})
 	require.NoError(c, err)
 

@@ -85,7 +85,7 @@ func tagQueue(c *call, in *tagInput) (any, error) {
 	if n := len(tagLabels(append(old, in.Tags...))); n > maxTags {
 		return nil, wire.InvalidParameterValue.Errorf("the queue would have %d tags, and can have %d", n, maxTags)
 	}
-	return nil, c.conn.ChangeQueueOptions(c.context(), name, client.OptionsChange{SetLabels: tagLabels(in.Tags)})
+	return nil, changeLabels(c.context(), c.conn, name, client.OptionsChange{SetLabels: tagLabels(in.Tags)})
 }
 
 type untagInput struct {
@@ -105,5 +105,5 @@ func untagQueue(c *call, in *untagInput) (any, error) {
 	for _, key := range in.TagKeys {
 		change.RemoveLabels = append(change.RemoveLabels, tagLabel+key)
 	}
-	return nil, c.conn.ChangeQueueOptions(c.context(), name, change)
+	return nil, changeLabels(c.context(), c.conn, name, change)
 }

@@ -100,7 +100,7 @@ func TestARestoredCopyPassesNothingOnAndStays(t *testing.T) {
 		"queue create moves --dead-letter-to live --max-priority 3 --auto-delete --expires-after 1h --max-ready 5",
 		"queue create routes --max-priority 3 --drop-dead-letters")
 	route := api.DeadLetterRoute{Set: true, Exchange: "dead"}
-	require.NoError(t, conn.ChangeQueueOptions(ctx, "routes", client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}))
+	require.NoError(t, conn.ChangeQueue(ctx, "routes", client.QueueChange{OptionsChange: client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}}))
 	x.ok("backup create " + file)
 	for _, name := range []string{"moves", "routes"} {
 		said := x.run(ExitOK, "backup restore "+file+" --queues "+name+" --to copy."+name).err

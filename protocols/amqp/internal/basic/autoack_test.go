@@ -17,6 +17,7 @@ func (p *program) subscribe(settings client.QueueSettings) <-chan amqp.Delivery 
 	q, err := p.QueueDeclare("", false, true, true, false, nil)
 	p.must(err)
 	p.queue = q.Name
+	//lint:ignore SA1019 programs use it
 	p.must(p.node.Conn.UpdateQueue(p.t.Context(), p.queue, settings))
 	return p.consume(p.queue, "subscriber", true)
 }

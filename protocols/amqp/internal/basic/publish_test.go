@@ -93,7 +93,7 @@ func TestPublish(t *testing.T) {
 			require.EqualValues(t, 1, p.info().Scheduled)
 		},
 		"x-deduplication-header is the ID of a unique job": func(t *testing.T, p *program) {
-			p.must(p.node.Conn.ChangeQueueOptions(t.Context(), p.queue, client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true}}))
+			p.must(p.node.Conn.ChangeQueue(t.Context(), p.queue, client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true}}}))
 			p.declare(p.queue, nil)
 			for i, id := range []any{"7", "x", 7} {
 				p.publish(amqp.Publishing{Body: []byte{'a' + byte(i)}, Headers: amqp.Table{"x-deduplication-header": id}})

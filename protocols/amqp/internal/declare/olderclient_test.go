@@ -21,6 +21,7 @@ func TestAnOlderApplyTakesNoPolicyFromAQueue(t *testing.T) {
 		return labels
 	}
 	apply := func(labels map[string]string) error {
+		//lint:ignore SA1019 programs use it
 		return n.Conn.ChangeQueueOptions(t.Context(), "q", client.OptionsChange{SetLabels: labels, RemoveRules: api.RuleDeadLetterRoute})
 	}
 	withoutPolicy := file()

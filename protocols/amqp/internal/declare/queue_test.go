@@ -181,6 +181,7 @@ func TestADeclarationLeavesWhatAnOperatorHasSet(t *testing.T) {
 	conn := n.Dial()
 	declared := queue("changed", 0, ttl, 5000)
 	run(t, amqptest.Channel(t, conn), declared)
+	//lint:ignore SA1019 programs use it
 	require.NoError(t, n.Conn.UpdateQueue(ctx, "changed", client.QueueSettings{TTL: time.Hour}))
 	require.NoError(t, n.Conn.CreateQueue(ctx, "native", client.QueueSettings{TTL: time.Hour}))
 	require.NoError(t, n.Conn.CreateTopic(ctx, "topic", client.TopicSettings{}))
@@ -321,7 +322,7 @@ func TestDeclarationKeepsOptionsAndSchedulesThatItCannotName(t *testing.T) {
 	n, ctx := amqptest.Start(t), t.Context()
 	ch := n.Channel()
 	run(t, ch, queue("jobs", durable))
-	require.NoError(t, n.Conn.ChangeQueueOptions(ctx, "jobs", client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true, DeadLetterTTLMs: 60_000}}))
+	require.NoError(t, n.Conn.ChangeQueue(ctx, "jobs", client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true, DeadLetterTTLMs: 60_000}}}))
 	_, err := n.Conn.Schedules().Create(ctx, client.Schedule{Target: "jobs", Name: "daily", Every: 24 * time.Hour})
 	require.NoError(t, err)
 	before, err := n.Conn.Queue(ctx, "jobs")
