@@ -3,6 +3,7 @@
 #
 # Each platform gets an archive, and Linux also a Debian package. SHA256SUMS lists them all. The same
 # commit, version and tools give the same bytes, because every file has the time of the commit.
+# The Makefile passes that commit in the variable COMMIT.
 set -eu
 cd "$(dirname "$0")/../.."
 umask 022
@@ -17,11 +18,16 @@ fail() {
 }
 
 [ $# -ge 2 ] || fail "usage: $0 VERSION FOLDER [SYSTEM/ARCHITECTURE...]"
-version=${1#v} out=$2
+version=${1#v} out=$2 commit=${COMMIT:-}
 shift 2
 [ $# -gt 0 ] || set -- linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 case $version in
 '' | *[!0-9A-Za-z.+-]*) fail "the version \"$version\" may have only letters, digits and .+-, as in VERSION=1.2.0" ;;
+esac
+# Many commits share a version that ends in -dev, so the names of its files have the commit too.
+case $version in
+*-dev) label=$version${commit:++$commit} ;;
+*) label=$version ;;
 esac
 
 need dpkg command -v dpkg-deb
@@ -38,8 +44,9 @@ mkdir "$work/out"
 
 # compile SYSTEM ARCHITECTURE FILE: builds the program, static and without the fault suite.
 compile() {
+	cli=github.com/ferrymq/ferrymq/cmd/ferry/internal/cli
 	CGO_ENABLED=0 GOOS=$1 GOARCH=$2 go build -trimpath -tags slim \
-		-ldflags "-s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Version=$version" -o "$3" ./cmd/ferry
+		-ldflags "-s -w -X $cli.Version=$version -X $cli.Commit=$commit" -o "$3" ./cmd/ferry
 }
 
 # notices SYSTEM ARCHITECTURE: prints the licences of Go and of the modules in the program. Most of them
@@ -67,12 +74,14 @@ manual() {
 	chmod -R u=rwX,go=rX "$1"
 }
 
-# Prints the version in a form that dpkg orders rightly: 1.2.0-rc1 before 1.2.0, a commit after its
-# last tag, and commits without any tag by their time, before all releases.
+# Prints the version in a form that dpkg orders rightly: builds of 1.2.0-dev by their time, then
+# 1.2.0-rc1, 1.2.0, and what `git describe` calls its successors. Other names come before all releases.
 debian_version() {
+	stamp=$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
 	case $version in
+	[0-9]*.*-dev) echo "${version%-dev}~dev+$stamp${commit:+.$commit}" | tr - . ;;
 	[0-9]*.*) echo "$version" | sed -E 's/-([0-9]+)-(g[0-9a-f]+)/+\1.\2/; s/-dirty$/+dirty/; s/-/~/; s/-/./g' ;;
-	*) echo "0~$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$version" | tr - . ;;
+	*) echo "0~$stamp.$version" | tr - . ;;
 	esac
 }
 
@@ -95,10 +104,11 @@ package() {
 	{
 		cat $debian/control
 		echo "Version: $(debian_version)"
+		[ -z "$commit" ] || echo "Commit: $commit"
 		echo "Architecture: $1"
 		echo "Installed-Size: $(find "$root" -type f -printf '%s\n' | awk '{ n += int($1 / 1024) + 1 } END { print n }')"
 	} >"$root/DEBIAN/control"
-	dpkg-deb --root-owner-group -Zxz -z3 --build "$root" "$work/out/ferrymq_${version}_$1.deb" >/dev/null
+	dpkg-deb --root-owner-group -Zxz -z3 --build "$root" "$work/out/ferrymq_${label}_$1.deb" >/dev/null
 }
 
 # The program for this machine writes the completions, which are the same everywhere.
@@ -112,7 +122,7 @@ done
 for platform; do
 	echo "$target: $platform"
 	system=${platform%/*} architecture=${platform#*/}
-	name=ferrymq_${version}_${system}_$architecture
+	name=ferrymq_${label}_${system}_$architecture
 	manual "$work/$name"
 	cp -R "$work/completions" "$work/$name/"
 	compile "$system" "$architecture" "$work/$name/"

@@ -3,14 +3,19 @@ package cli
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
 )
 
-// Version is set by the linker.
-var Version = "dev"
+// Version is the version of FerryMQ. Between releases it is that of the next one, with "-dev". The
+// Makefile reads this line, and has the linker replace the value if it is given another VERSION.
+var Version = "0.5.0-dev"
+
+// Commit is set by the linker, because Go records no commit in a Docker build or with -buildvcs=false.
+var Commit string
 
 func (a *app) version() *cobra.Command {
 	var modules bool
@@ -40,24 +45,44 @@ func addVersionFlag(root *cobra.Command) {
 }
 
 func printVersion(w io.Writer) error {
-	revision := ""
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-				revision = " (" + s.Value[:12] + ")"
-			}
-		}
+	version := Version
+	if commit := buildCommit(); commit != "" {
+		version += " (" + commit + ")"
 	}
-	_, err := fmt.Fprintf(w, "ferry %s%s %s %s/%s\n", buildVersion(), revision, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	_, err := fmt.Fprintf(w, "ferry %s %s %s/%s\n", version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 	return err
 }
 
-// buildVersion returns the version that the linker set, or else the one of the module, which
-// `go install` records.
+// buildVersion returns the version and the commit as one word, for status, metrics and logs.
 func buildVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || Version != "dev" || info.Main.Version == "" || info.Main.Version == "(devel)" {
-		return Version
+	if commit := buildCommit(); commit != "" {
+		return Version + "+" + commit
 	}
-	return info.Main.Version
+	return Version
+}
+
+// buildCommit returns the commit that this program was built from, or "" if it is unknown.
+func buildCommit() string {
+	if info, ok := debug.ReadBuildInfo(); ok && Commit == "" {
+		return recordedCommit(info)
+	}
+	return Commit
+}
+
+// recordedCommit returns the commit that Go recorded: in the settings for a build in a clone, and in
+// the module's pseudo-version for `go install PACKAGE@COMMIT`.
+func recordedCommit(info *debug.BuildInfo) string {
+	var commit, dirty string
+	if m := regexp.MustCompile(`\d{14}-([0-9a-f]{12})`).FindStringSubmatch(info.Main.Version); m != nil {
+		commit = m[1]
+	}
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			commit = s.Value
+		case s.Key == "vcs.modified" && s.Value == "true" && commit != "":
+			dirty = "-dirty"
+		}
+	}
+	return fmt.Sprintf("%.12s%s", commit, dirty)
 }
