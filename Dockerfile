@@ -1,7 +1,22 @@
-# `make image` builds a static binary without the fault suite (build tag slim) and passes
-# only that to the engine, so no base image is needed.
-FROM scratch
-COPY ferry /ferry
+# Builds FerryMQ from source: docker build -t ferrymq:local .
+# `make image` uses only the last stage, with a program that was compiled outside of Docker.
+ARG GO_IMAGE=golang:1.26.8-alpine
+ARG BASE_IMAGE=busybox:1.37-musl
+
+FROM ${GO_IMAGE} AS build
+WORKDIR /src
+COPY . .
+# The image has no Git. HEAD is a commit, or names a branch that has a file or a line in packed-refs.
+# The flags are those of the Makefile, and the tag slim leaves out the fault suite.
+RUN head=$(sed 's/^ref: //' .git/HEAD 2>/dev/null); \
+    commit=$({ cat ".git/$head" || grep " $head\$" .git/packed-refs || echo "$head"; } 2>/dev/null | grep -oE '^[0-9a-f]{12}'); \
+    CGO_ENABLED=0 go build -buildvcs=false -trimpath -gcflags=all=-dwarf=false -tags slim \
+        -ldflags "-s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Commit=$commit" -o /out/ferry ./cmd/ferry && \
+    cp scripts/container/THIRD-PARTY.txt /out/
+
+# BusyBox has sh, wget and nc, which health checks use.
+FROM ${BASE_IMAGE}
+COPY --from=build /out/ferry /out/THIRD-PARTY.txt /
 ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     FERRY_CONTAINER=true \
     FERRY_DATA=/data \

@@ -1,7 +1,9 @@
 # FerryMQ. `make` lists the targets.
 
-VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Version=$(VERSION)
+CLI       := cmd/ferry/internal/cli
+VERSION   ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' $(CLI)/version.go)
+COMMIT    := $(shell git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
+LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/$(CLI).Version=$(VERSION) -X github.com/ferrymq/ferrymq/$(CLI).Commit=$(COMMIT)
 RELEASED  := 0ea65b3a
 OLD       := build/released-$(RELEASED)
 THIRD     := build/released-3b8d04a4
@@ -26,33 +28,58 @@ export BENCH_OUT
 
 # All targets compile alike, so that they share the compiled packages, also between copies of the
 # source. The compiler is faster without debug information, and with fewer garbage collections.
+# The Dockerfile has the same flags.
 export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test fuzz clean
+.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test fuzz clean
 
-help: ## list the targets
-	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+##@ Everyday
+
+run: build ## start three nodes and the console; Ctrl-C stops them and deletes their data
+	bin/ferry dev
+
+test: ## the tests in memory, and three nodes that lose their leader; needs only Go
+	scripts/test.sh test
+
+lint: ## gofmt, vet and staticcheck, for all modules and build tags
+	scripts/lint.sh
 
 build: ## build bin/ferry
 	go build -ldflags '$(LDFLAGS)' -o bin/ferry ./cmd/ferry
+
+demo: build ## publish a real file, kill the leader on the way, account for every line
+	go build -o bin/ferry-demo ./jepsen/demo
+	bin/ferry-demo --ferry bin/ferry
+
+orders: build ## run a shop of nine services on three nodes, kill some of both, and audit it (45 s)
+	go build -o bin/ferry-orders ./examples/orders/harness
+	bin/ferry-orders --ferry bin/ferry --seed $(SEED) $(if $(ORDERS),--orders $(ORDERS))
+
+image: static ## build the image ferrymq:local with the Go of this machine
+	scripts/container/image.sh ferry '$(IMAGE)'
 
 static: ## build build/image/ferry, static and without the fault suite, for the image
 	@mkdir -p build/image
 	GOOS=linux go build -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
 release: ## build archives, Debian packages and checksums in build/release; VERSION=1.2.0, PLATFORMS=linux/amd64
-	scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
+	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
 
-test: ## the tests in memory, and three nodes that lose their leader; needs only Go
-	scripts/test.sh test
+clean: ## remove what was built
+	rm -rf bin build
+
+help: ## list the targets
+	@awk 'BEGIN {FS = ":.*## "} /^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ CI
+
+test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
+	.ci/run
 
 test-race: ## the same with the race detector (C compiler)
 	scripts/test.sh test-race
-
-lint: ## gofmt, vet and staticcheck, for all modules and build tags
-	scripts/lint.sh
 
 test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)
 	scripts/test.sh test-e2e
@@ -60,8 +87,29 @@ test-e2e: ## real processes and disks, one package at a time, and a slice of the
 test-tools: ## the tests of the fault suite itself, and the simulation (Linux, root)
 	scripts/test.sh test-tools
 
-test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
-	.ci/run
+test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
+	scripts/test-console.sh
+
+test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go SDK of AWS (installed from Debian if missing)
+	scripts/test-doors.sh
+
+test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
+	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
+
+test-release: ## run the README in a fresh clone, and in a fresh Debian with the package and the archive; check the Kubernetes files (root)
+	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
+	scripts/release/test.sh build/test-release
+
+test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
+	scripts/test-api.sh $(RELEASED)
+
+compose-test: build ## docker compose up in a fresh clone: publish, kill the leader, lose nothing
+	scripts/compose-test.sh
+
+container-test: image ## the image in place of RabbitMQ and ElasticMQ, with their clients (installed from Debian if missing)
+	FERRY_IMAGE='$(IMAGE)' scripts/container/test.sh
+
+##@ Faults and long tests
 
 test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
@@ -73,25 +121,6 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 test-overload: build ## eight overloads through the protocols, on nodes with 256 MiB (11 min; Linux); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 30m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
-build/released-%: # the program of a release
-	scripts/build-release.sh $* $@
-
-test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
-	scripts/test-console.sh
-
-test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go SDK of AWS (installed from Debian if missing)
-	scripts/test-doors.sh
-
-test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
-	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
-
-test-release: ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
-	scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
-	scripts/release/test.sh build/test-release
-
-test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
-	scripts/test-api.sh $(RELEASED)
-
 test-upgrade: build $(OLD) $(THIRD) $(SECOND) $(FIRST) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
@@ -99,6 +128,9 @@ test-upgrade: build $(OLD) $(THIRD) $(SECOND) $(FIRST) ## upgrade clusters of ea
 	for old in '$(abspath $(THIRD))' '$(abspath $(SECOND))'; do \
 		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED="$$old" go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
 	done
+
+build/released-%: # the program of a release
+	scripts/build-release.sh $* $@
 
 jepsen: build $(OLD) ## break real clusters in 27 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen
@@ -132,14 +164,19 @@ mutants: ## apply known bugs to copies, one by one: each must be found (MUTANTS=
 mutants-fsm: ## those of the state machine that its tests must find, without a cluster
 	go run ./jepsen/mutants -tests
 
+fuzz: ## fuzz every target for FUZZTIME (1m)
+	scripts/fuzz.sh '$(FUZZTIME)'
+
+false-election: ## watch a busy cluster for ten minutes: its term must not change
+	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestNoFalseElection$$' -timeout 30m
+
+##@ Measurements
+
 gap: ## kill and freeze leaders, and measure how long clients wait
 	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestGapAtLeader(Kill|Freeze)$$' -gap-kills 20 -gap-freezes 11
 
 gap-secure: build ## the same gap while 2,000 clients reconnect, with and without TLS and users (idle machine)
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags access,gap -count=1 -v -timeout 20m ./jepsen/access -run '^TestGapWithTLS'
-
-false-election: ## watch a busy cluster for ten minutes: its term must not change
-	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestNoFalseElection$$' -timeout 30m
 
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
 	bin/ferry bench suite $(if $(BENCH_OUT),--out '$(BENCH_OUT)')
@@ -155,27 +192,3 @@ bench-backlog: build ## measure a backlog of 5 GB in nodes of 512 MiB (10 min, 3
 
 timers: build ## how late a million timers arrive under a steady load (12 min); TIMERS='--n 100000 --window 60s'
 	bin/ferry bench timers $(TIMERS)
-
-demo: build ## publish a real file, kill the leader on the way, account for every line
-	go build -o bin/ferry-demo ./jepsen/demo
-	bin/ferry-demo --ferry bin/ferry
-
-orders: build ## run a shop of nine services on three nodes, kill some of both, and audit it (45 s)
-	go build -o bin/ferry-orders ./examples/orders/harness
-	bin/ferry-orders --ferry bin/ferry --seed $(SEED) $(if $(ORDERS),--orders $(ORDERS))
-
-image: static ## build the image ferrymq:local
-	cp Dockerfile build/image/Dockerfile
-	docker build -q -t '$(IMAGE)' build/image
-
-compose-test: build image ## three secured containers: publish, kill the leader, lose nothing
-	FERRY_IMAGE='$(IMAGE)' scripts/compose-test.sh
-
-container-test: image ## the image in place of RabbitMQ and ElasticMQ, with their clients (installed from Debian if missing)
-	FERRY_IMAGE='$(IMAGE)' scripts/container/test.sh
-
-fuzz: ## fuzz every target for FUZZTIME (1m)
-	scripts/fuzz.sh '$(FUZZTIME)'
-
-clean: ## remove what was built
-	rm -rf bin build

@@ -1,18 +1,17 @@
-# Three secured nodes on this machine:
+# Three nodes with TLS and users on this machine. You need only Docker:
 #
-#   make build image
-#   bin/ferry secure init node1=127.0.0.1:7700 node2=127.0.0.1:7710 node3=127.0.0.1:7720
-#   docker compose up -d          (or docker-compose up -d)
-#   FERRY_CREDENTIALS=secure/admin.cred bin/ferry cluster status
+#   docker compose up -d
+#   docker compose run --rm client sh -c 'ferry queue create orders && ferry publish orders "two chairs"'
 #
 # Each node gets only its own directory of ./secure. Clients on this machine connect to
 # 127.0.0.1; the nodes connect to each other by the names below. The nodes share this
 # machine's memory; a container with a mem_limit needs no --memory-limit.
-# docs/operations/clustering.md has more, and the form without TLS and users.
-version: "3.7"
+# After you update the source, run `docker compose build`. docs/operations/compose.md has more.
 
 x-node: &node
-  image: ${FERRY_IMAGE:-ferrymq:local}
+  image: &image ${FERRY_IMAGE:-ferrymq:local}
+  depends_on:
+    certificates: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 20s
   healthcheck:
@@ -23,6 +22,30 @@ x-node: &node
     start_period: 20s
 
 services:
+  # Makes the certificates and keys unless ./secure has files, and gives them to the owner of this
+  # directory. They are made elsewhere first: Docker may have created the nodes' directories already.
+  certificates:
+    image: *image
+    build: # only here, so that the image is built once
+      context: .
+      args: [GO_IMAGE, BASE_IMAGE]
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        [ -z "$$(find /secure ! -type d)" ] || exit 0
+        ferry secure init --dir /data/new >/dev/null \
+          node1=127.0.0.1:${FERRY_PORT1:-7700} node2=127.0.0.1:${FERRY_PORT2:-7710} node3=127.0.0.1:${FERRY_PORT3:-7720}
+        cp -a /data/new/. /secure
+        chown -R "$$(stat -c %u:%g /project)" /secure
+        echo "made the certificates, the keys and admin.cred"
+    healthcheck: {disable: true}
+    network_mode: none
+    tmpfs: /data
+    volumes:
+      - ${FERRY_SECURE_DIR:-./secure}:/secure
+      - .:/project:ro
+
   node1:
     <<: *node
     hostname: node1
@@ -46,7 +69,7 @@ services:
       - "127.0.0.1:${FERRY_AMQP_PORT1:-7704}:7704" # AMQP
     volumes:
       - node1:/data
-      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node1", target: /secure, read_only: true}
+      - ${FERRY_SECURE_DIR:-./secure}/node1:/secure:ro
 
   node2:
     <<: *node
@@ -71,7 +94,7 @@ services:
       - "127.0.0.1:${FERRY_AMQP_PORT2:-7714}:7704" # AMQP
     volumes:
       - node2:/data
-      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node2", target: /secure, read_only: true}
+      - ${FERRY_SECURE_DIR:-./secure}/node2:/secure:ro
 
   node3:
     <<: *node
@@ -96,7 +119,21 @@ services:
       - "127.0.0.1:${FERRY_AMQP_PORT3:-7724}:7704" # AMQP
     volumes:
       - node3:/data
-      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node3", target: /secure, read_only: true}
+      - ${FERRY_SECURE_DIR:-./secure}/node3:/secure:ro
+
+  # The command line, logged in as the administrator. Because of its profile, `up` does not start it.
+  client:
+    image: *image
+    profiles: [tools]
+    entrypoint: [env] # runs any command
+    command: [sh]
+    environment:
+      FERRY_URL: ferrys://node1:7700,node2:7700,node3:7700
+      FERRY_CREDENTIALS: /secure/admin.cred
+      FERRY_TIMEOUT: 30s # the nodes may still be starting
+    healthcheck: {disable: true}
+    volumes:
+      - ${FERRY_SECURE_DIR:-./secure}:/secure:ro
 
 volumes:
   node1:

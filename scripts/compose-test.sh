@@ -1,18 +1,19 @@
 #!/bin/sh
-# Start docker-compose.yml, publish and consume from this host as a user, kill the
-# leader's container in between, and account for every confirmed message.
-# Takes everything down again. Needs bin/ferry and the image (make does both).
+# Runs the first commands of docs/operations/compose.md in a fresh clone, with stand-ins for the base
+# images. Then publishes and consumes from this host as a user, kills the leader's container in between,
+# and accounts for every confirmed message. Takes everything down again. Needs bin/ferry (make builds it).
 set -eu
 cd "$(dirname "$0")/.."
 
-ferry=${FERRY:-bin/ferry}
+ferry=$(realpath "${FERRY:-bin/ferry}")
 messages=${MESSAGES:-2000}
 project=ferrycheck$$
 export FERRY_PORT1="${FERRY_PORT1:-17700}" FERRY_PORT2="${FERRY_PORT2:-17710}" FERRY_PORT3="${FERRY_PORT3:-17720}"
 export FERRY_HTTP_PORT1="${FERRY_HTTP_PORT1:-17702}" FERRY_HTTP_PORT2="${FERRY_HTTP_PORT2:-17712}" FERRY_HTTP_PORT3="${FERRY_HTTP_PORT3:-17722}"
 export FERRY_API_PORT1="${FERRY_API_PORT1:-17703}" FERRY_API_PORT2="${FERRY_API_PORT2:-17713}" FERRY_API_PORT3="${FERRY_API_PORT3:-17723}"
 export FERRY_AMQP_PORT1="${FERRY_AMQP_PORT1:-17704}" FERRY_AMQP_PORT2="${FERRY_AMQP_PORT2:-17714}" FERRY_AMQP_PORT3="${FERRY_AMQP_PORT3:-17724}"
-unset FERRY_URL
+export FERRY_IMAGE="$project:ferry" GO_IMAGE="$project:go" BASE_IMAGE="$project:base"
+unset FERRY_URL FERRY_SECURE_DIR
 work=""
 
 fail() {
@@ -39,6 +40,9 @@ down() {
 		compose logs --tail 40 >&2 || true
 	fi
 	compose down -v --remove-orphans -t 5 >/dev/null 2>&1 || echo "compose-test: could not take everything down" >&2
+	# The build stage leaves an image without a name, which has the label of its stand-in.
+	docker image prune -f --filter "label=stand-in=$GO_IMAGE" >/dev/null 2>&1 || true
+	docker rmi "$FERRY_IMAGE" "$GO_IMAGE" "$BASE_IMAGE" >/dev/null 2>&1 || true
 	[ -z "$work" ] || rm -rf "$work"
 	exit "$status"
 }
@@ -75,18 +79,29 @@ leader() {
 
 work=$(mktemp -d)
 echo "compose-test: $engine, project $project"
-export FERRY_SECURE_DIR="$work/secure" FERRY_CREDENTIALS="$work/secure/admin.cred"
-"$ferry" secure init "node1=127.0.0.1:$FERRY_PORT1" "node2=127.0.0.1:$FERRY_PORT2" "node3=127.0.0.1:$FERRY_PORT3" \
-	--dir "$FERRY_SECURE_DIR" >/dev/null
-compose up -d
+scripts/container/image.sh base "$BASE_IMAGE"
+scripts/container/image.sh go "$GO_IMAGE"
+scripts/clone.sh "$work/clone"
+commit=$(git rev-parse HEAD | cut -c 1-12)
+cd "$work/clone"
+[ "$(id -u)" != 0 ] || chown 1234:1234 . # most clones do not belong to root
+
+example=$(awk '/^```/ { if (code) exit; code = 1; next } code' docs/operations/compose.md)
+eval "$(echo "$example" | sed 's/^docker compose /compose /')" </dev/null
+[ "$(compose run --rm -T client ferry consume orders </dev/null)" = "two chairs" ] || fail "the message of the manual did not arrive"
 healthy node1 node2 node3
 echo "compose-test: three nodes are healthy"
 
-"$ferry" queue create orders --timeout 15s
+[ "$(find secure -exec stat -c %u:%g {} + | sort -u)" = "$(stat -c %u:%g .)" ] || fail "the owner of the clone does not own ./secure"
+[ -z "$(find secure -type f ! -name '*.pem' -perm /077)" ] || fail "other users can read keys in ./secure"
+export FERRY_CREDENTIALS=secure/admin.cred
+build=$("$ferry" version | cut -d ' ' -f 2)+$commit
+"$ferry" cluster status --timeout 15s | grep -qF "$build" || fail "the status does not show the build $build"
+
 "$ferry" user add shop --publish orders --consume orders --out "$work/shop.cred" --timeout 15s
 unset FERRY_CREDENTIALS
 refused publish orders plain --url "ferry://127.0.0.1:$FERRY_PORT1"
-refused publish orders anonymous --url "ferrys://127.0.0.1:$FERRY_PORT1" --credentials "$FERRY_SECURE_DIR/ca.pem"
+refused publish orders anonymous --url "ferrys://127.0.0.1:$FERRY_PORT1" --credentials secure/ca.pem
 export FERRY_CREDENTIALS="$work/shop.cred"
 refused queue pause orders
 echo "compose-test: refused without TLS, without credentials and without the right"
@@ -113,7 +128,7 @@ api=$FERRY_API_PORT1
 [ "$victim" != node1 ] || api=$FERRY_API_PORT2
 echo by-http >>"$work/during"
 sed -n 's/^token:/Authorization: Bearer/p' "$work/shop.cred" |
-	curl -sSf --noproxy '*' --cacert "$FERRY_SECURE_DIR/ca.pem" -H @- -o /dev/null --data-binary by-http \
+	curl -sSf --noproxy '*' --cacert secure/ca.pem -H @- -o /dev/null --data-binary by-http \
 		"https://127.0.0.1:$api/v1/queues/orders/messages" || fail "publishing through the HTTP API"
 
 heir=$(leader)
@@ -134,4 +149,21 @@ echo "compose-test: $total confirmed, $total consumed, $repeated redelivered, 0 
 docker start "$killed" >/dev/null
 healthy "$victim"
 echo "compose-test: $victim is back and healthy"
+
+# up_again DIRECTORY: another start must keep the certificates in it.
+up_again() {
+	before=$(find "$1" -type f -exec cksum {} + | sort)
+	compose up -d
+	[ "$(find "$1" -type f -exec cksum {} + | sort)" = "$before" ] || fail "the certificates in $1 were changed"
+}
+up_again secure
+"$ferry" publish orders kept --timeout 15s
+compose down
+export FERRY_SECURE_DIR="$work/own"
+"$ferry" secure init "node1=127.0.0.1:$FERRY_PORT1" "node2=127.0.0.1:$FERRY_PORT2" "node3=127.0.0.1:$FERRY_PORT3" \
+	--dir "$FERRY_SECURE_DIR" >/dev/null
+rm "$FERRY_SECURE_DIR/ca.key" # its owner may keep it elsewhere
+up_again "$FERRY_SECURE_DIR"
+[ "$(compose run --rm -T client ferry consume orders </dev/null)" = kept ] || fail "new containers have lost a message"
+echo "compose-test: new containers use the existing volumes and certificates"
 echo "compose-test: ok"

@@ -106,6 +106,11 @@ prints 200 status_of -H 'Host: elasticmq:9324' "$api"
 prints 403 status_of -H 'Host: foreign.example' "$api"
 echo "$target: the programs run with their old URLs, and rabbitmqadmin lists their queues"
 
+prints 'ferry_build_info.*version="[0-9.]+[^"]*\+[0-9a-f]{12}' docker exec "$elasticmq" wget -Y off -qO- http://127.0.0.1:7702/metrics
+prints open docker exec "$elasticmq" /bin/sh -c 'nc -w 2 localhost 9324 </dev/null && echo open'
+prints GPL-2.0 docker exec "$elasticmq" cat /THIRD-PARTY.txt
+echo "$target: the image has sh, wget and nc, and names their licence"
+
 compose down
 run receive
 prints orders docker exec "$rabbitmq" ferry queue list
