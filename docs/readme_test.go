@@ -21,6 +21,7 @@ func TestReadmeFigures(t *testing.T) {
 		`where RabbitMQ has (\S+)\.`:               `\| 64 publishers[^|]*\|[^|]*\| N a second`,
 		`confirms (\S+) publishes a second`:        `confirmed publishes, 8 connections \| N a second`,
 		`(\S+) messages a second from publish`:     `published, delivered and acked \| N a second`,
+		`is confirmed in (\S+) ms`:                 `one at a time, median \| N ms`,
 		`confirmed again after (\S+) ms`:           `is killed, median \| N ms`,
 		`five million waiting messages in (\S+) M`: `five million waiting messages \| N MiB`,
 		`delayed messages arrive (\S+) ms late`:    `million delayed messages, median[^|]*\| N and \d+ ms`,
@@ -37,14 +38,26 @@ func TestReadmeNamesTheModuleAndItsGoVersion(t *testing.T) {
 	readme := read(t, "../README.md")
 	assert.Contains(t, readme, `import "`+mod[1]+`/client"`)
 	assert.Contains(t, readme, "Go "+mod[2]+" or later")
+	assert.Contains(t, read(t, "guides/install.md"), "Go "+mod[2]+" or later")
+	assert.Contains(t, read(t, "../Dockerfile"), "GO_IMAGE=golang:"+mod[2]+"-")
 }
 
-func TestReadmeListsEveryPage(t *testing.T) {
-	_, table, _ := strings.Cut(read(t, "../README.md"), "\n## Documentation\n")
-	pages, err := filepath.Glob("*.md")
-	require.NoError(t, err)
-	require.NotEmpty(t, pages)
-	for _, page := range pages {
-		assert.Contains(t, table, "](docs/"+page+")")
+// make compose-test runs the first block of compose.md.
+func TestReadmeHasTheTestedComposeCommands(t *testing.T) {
+	block := regexp.MustCompile("(?s)```sh\n.*?```").FindString(read(t, "operations/compose.md"))
+	require.Contains(t, block, "docker compose up")
+	assert.Contains(t, read(t, "../README.md"), block)
+}
+
+func TestReadmeLeadsToEveryPage(t *testing.T) {
+	assert.Contains(t, read(t, "../README.md"), "](docs/README.md)")
+	index := read(t, "README.md")
+	for _, dir := range []string{"guides", "operations", "reference"} {
+		pages, err := filepath.Glob(dir + "/*.md")
+		require.NoError(t, err)
+		require.NotEmpty(t, pages)
+		for _, page := range pages {
+			assert.Contains(t, index, "]("+page+")")
+		}
 	}
 }

@@ -21,12 +21,9 @@ const manual = "../../docs/guides/http.md"
 // The examples with curl run in the order of their page, and print what it shows. It needs bash, curl and jq.
 func TestTheExamplesWithCurlRun(t *testing.T) {
 	t.Parallel()
-	for _, path := range []string{manual, "../../README.md"} {
-		t.Run(filepath.Base(path), func(t *testing.T) {
-			node := doortest.Start(t)
-			runExamples(t, path, "http://127.0.0.1:7703", node.URL, t.TempDir())
-		})
-	}
+	t.Run("without users", func(t *testing.T) {
+		runExamples(t, manual, "http://127.0.0.1:7703", doortest.Start(t).URL, t.TempDir())
+	})
 	t.Run("with a token", func(t *testing.T) {
 		node, dir := doortest.StartSecure(t), t.TempDir()
 		token := node.AddUser(&access.User{Name: "shop", Publish: []string{"orders"}})

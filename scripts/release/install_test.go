@@ -1,7 +1,6 @@
 package release
 
 import (
-	"os"
 	"regexp"
 	"runtime"
 	"strings"
@@ -31,6 +30,13 @@ func TestInFreshDebian(t *testing.T) {
 		require.NotContains(t, s.run(t, "dpkg --verify ferrymq"), "ferry")
 		runFirstScreen(t, s)
 	})
+	step("the package has the version and the commit of its program", func(t *testing.T) {
+		printed := regexp.MustCompile(`^ferry ([\d.]+)\S* \((\S+)\)`).FindStringSubmatch(s.run(t, "ferry version"))
+		require.NotNil(t, printed)
+		status := s.run(t, "dpkg --status ferrymq")
+		require.Contains(t, status, "\nVersion: "+printed[1])
+		require.Contains(t, status, "\nCommit: "+printed[2]+"\n")
+	})
 	step("bash finds the completion", func(t *testing.T) {
 		require.Contains(t, s.run(t, "set +u; . /usr/share/bash-completion/completions/ferry; complete -p ferry"), "__start_ferry")
 	})
@@ -58,37 +64,17 @@ func TestInFreshDebian(t *testing.T) {
 	})
 }
 
-// runFirstScreen runs the commands that the README shows before its first section, as a user without
-// privileges, and compares what they print. Those of the first block keep running beside the others.
+// runFirstScreen runs the README's commands for the second terminal with the installed program, as a
+// user without privileges, and compares what they print. The first examples of the HTTP guide follow.
 func runFirstScreen(t *testing.T, s *system) {
-	readme, err := os.ReadFile("../../README.md")
-	require.NoError(t, err)
-	screen, _, _ := strings.Cut(string(readme), "\n## ")
-	blocks := regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(screen, -1)
-	require.GreaterOrEqual(t, len(blocks), 3)
-
-	server, banner := splitBlock(blocks[0][1])
-	s.run(t, "rm -f /tmp/banner; systemd-run --collect --unit first-terminal --uid nobody -p KillSignal=SIGINT -p StandardOutput=file:/tmp/banner "+server)
+	s.run(t, "rm -f /tmp/banner; systemd-run --collect --unit first-terminal --uid nobody -p KillSignal=SIGINT -p StandardOutput=file:/tmp/banner ferry dev")
 	s.await(t, "grep amqp:// /tmp/banner")
-	require.Regexp(t, banner, s.run(t, "cat /tmp/banner"))
+	checkBanner(t, s.run(t, "cat /tmp/banner"))
 
-	for _, block := range blocks[1:] {
-		script, output := splitBlock(block[1])
-		require.Regexp(t, "^"+output+"$", s.run(t, "runuser -u nobody -- bash -euo pipefail <<'END'\n"+script+"END"))
+	withCurl := strings.Join(blocks(t, source(t, "docs/guides/http.md"), "console")[:3], "")
+	for _, block := range append(blocks(t, firstScreen(t), "console"), withCurl) {
+		script, output := splitBlock(strings.ReplaceAll(block, "bin/ferry", "ferry"))
+		require.Regexp(t, output, s.run(t, "runuser -u nobody -- bash -euo pipefail <<'END'\ncd /tmp\n"+script+"END"))
 	}
 	s.run(t, "systemctl stop first-terminal")
-}
-
-// splitBlock returns the commands of a block, and a pattern for its output. Message IDs and times may
-// differ, and "…" stands for any text.
-func splitBlock(block string) (script, output string) {
-	for line := range strings.Lines(block) {
-		if command, ok := strings.CutPrefix(line, "$ "); ok {
-			script += command
-		} else {
-			output += line
-		}
-	}
-	output = regexp.MustCompile(`\b0-\d+-\d+\b|\b[\d.]+ s\b`).ReplaceAllString(output, "…")
-	return script, strings.ReplaceAll(regexp.QuoteMeta(output), "…", "(?s:.*)")
 }

@@ -22,7 +22,7 @@ type system struct {
 }
 
 // bootDebian installs a system and starts it. Beyond the smallest Debian, it has only systemd and the
-// tools of the README.
+// tools of the HTTP guide.
 func bootDebian(t *testing.T) *system {
 	root := filepath.Join(t.TempDir(), fmt.Sprint("ferry-test-", os.Getpid()))
 	run(t, "debootstrap", "--variant=minbase", "--include=systemd,systemd-sysv,curl,jq", "bookworm", root,

@@ -14,12 +14,13 @@ if [ "$(id -u)" != 0 ]; then
 	echo "$target: FAILED: it needs root"
 	exit 1
 fi
-for program in debootstrap shellcheck; do
+for program in curl debootstrap shellcheck; do
 	need $program command -v $program
 done
+need python3-pika /usr/bin/python3 -c "import pika"
 need systemd-container command -v systemd-nspawn
 
-if shellcheck -x scripts/release/*.sh scripts/release/debian/p* && go test -C scripts/release -count=1 -vet=off -timeout 15m .; then
+if shellcheck -x scripts/container/image.sh scripts/release/*.sh scripts/release/debian/p* && go test -C scripts/release -count=1 -vet=off -timeout 15m .; then
 	echo "$target: ok"
 else
 	echo "$target: FAILED"
