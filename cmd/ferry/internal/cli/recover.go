@@ -45,7 +45,7 @@ func (a *app) clusterRecover() *cobra.Command {
 	f := c.Flags()
 	data := f.String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
 	lost := f.StringSlice("lost", nil, "the nodes whose data is given up, such as n2,n3; needed with shards")
-	also := f.StringArray("also", nil, "without shards: the data `folder` of another stopped node; may be repeated")
+	also := f.StringArray("also", nil, "without shards: the data `directory` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {
