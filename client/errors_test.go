@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -95,11 +96,13 @@ func TestOptions(t *testing.T) {
 }
 
 func TestDialErrorHasTheCause(t *testing.T) {
-	refused := errors.New("refused by the test")
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	_, err := Dial(ctx, "ferry://a,b", WithDialer(func(context.Context, string) (net.Conn, error) { return nil, refused }))
-	if !errors.Is(err, ErrTimeout) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, refused) {
-		t.Errorf("dial: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		refused := errors.New("refused by the test")
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := Dial(ctx, "ferry://a,b", WithDialer(func(context.Context, string) (net.Conn, error) { return nil, refused }))
+		if !errors.Is(err, ErrTimeout) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, refused) {
+			t.Errorf("dial: %v", err)
+		}
+	})
 }

@@ -85,7 +85,9 @@ func requireWithin(t *testing.T, limit time.Duration, what any, f func()) {
 		f()
 		best = min(best, time.Since(began))
 	}
-	require.Less(t, best, limit, "%+v", what)
+	if !testing.Short() {
+		require.Less(t, best, limit, "%+v", what)
+	}
 }
 
 // TestAnswersFollow checks that message groups lead to their pattern.

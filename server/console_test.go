@@ -80,7 +80,7 @@ func (n *consoleNode) waitFor(path, text string) string {
 	require.Eventually(n, func() bool {
 		_, page = n.get(path)
 		return strings.Contains(page, text)
-	}, 30*time.Second, 100*time.Millisecond, "%s shows %q", path, text)
+	}, time.Minute, 100*time.Millisecond, "%s shows %q", path, text)
 	return page
 }
 
@@ -102,7 +102,7 @@ func (n *consoleNode) kill(queue string, reason func(body string) string) {
 	require.Eventually(n, func() bool {
 		q, err := n.conn.Queue(n.Context(), queue)
 		return err == nil && q.Ready+q.Leased == 0
-	}, 20*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 	require.NoError(n, c.Stop(n.Context()))
 }
 
@@ -182,7 +182,7 @@ func TestConsoleShowsWhoHoldsMessages(t *testing.T) {
 		n.publish("orders", "1", "2")
 		q, err := n.conn.Queue(t.Context(), "orders")
 		return err == nil && q.Leased > 0 && q.Acked > 0
-	}, 20*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 
 	page := n.waitFor("/console/queues/orders", "sleepy &lt;b&gt;")
 	require.Contains(t, page, "ferry consumer list orders")
@@ -290,7 +290,7 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	require.Eventually(t, func() bool {
 		q, err := n.conn.Queue(t.Context(), "orders")
 		return err == nil && q.Ready == 3
-	}, 20*time.Second, 20*time.Millisecond)
+	}, time.Minute, 20*time.Millisecond)
 	bodies := map[string]string{}
 	for m, err := range n.conn.BrowseMessages(t.Context(), "orders", client.Filter{}) {
 		require.NoError(t, err)

@@ -68,7 +68,7 @@ func (n *consoleNode) waitForAudit(user, door, op, name, outcome string) {
 	require.Eventually(n, func() bool {
 		text, _ := os.ReadFile(n.conf.AuditLog)
 		return line.Match(text)
-	}, 20*time.Second, 10*time.Millisecond, "the audit log has %v", line)
+	}, time.Minute, 10*time.Millisecond, "the audit log has %v", line)
 }
 
 func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {

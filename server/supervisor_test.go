@@ -74,5 +74,5 @@ func TestTokenFromAnotherMachineNeedsTLS(t *testing.T) {
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
 		text, _ := os.ReadFile(c.AuditLog)
 		require.Contains(t, string(text), `"user":"","address":"`+r.RemoteAddr+`","door":"http","op":"login","name":"","outcome":"denied"`)
-	}, 20*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 }

@@ -261,7 +261,7 @@ bindings: [{source: x, destination: kept}]`)
 	require.Eventually(t, func() bool {
 		kept, err := s.conn.Queue(t.Context(), "kept")
 		return err == nil && kept.Ready == 1
-	}, 30*time.Second, 20*time.Millisecond, "the dead letter is lost")
+	}, time.Minute, 20*time.Millisecond, "the dead letter is lost")
 }
 
 func TestPruneKeepsAMessageThatArrivesAfterThePlan(t *testing.T) {

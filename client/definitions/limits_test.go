@@ -40,5 +40,7 @@ func TestPatternsThatAreSlowTogetherEndAtTheirLimit(t *testing.T) {
 	begin := time.Now()
 	_, err := ReadWithin("f", []byte(text), Limits{MatchTime: 100 * time.Millisecond})
 	assert.ErrorContains(t, err, `policy "p": matching the patterns takes too long`)
-	assert.Less(t, time.Since(begin), defaultMatchTime/2)
+	if !testing.Short() {
+		assert.Less(t, time.Since(begin), defaultMatchTime/2)
+	}
 }

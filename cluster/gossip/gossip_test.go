@@ -108,10 +108,13 @@ func TestWrongKeyIsRefused(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		require.Len(t, g.Members(), 1)
 	}
-	require.True(t, sees(a, map[string]bool{"a": true, "b": true}))
+	eventually(t, "only the right key", func() bool { return sees(a, map[string]bool{"a": true, "b": true}) })
 }
 
 func TestSecondAddressIsLoggedOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	var said logs
 	o := options("a")
 	o.Logger = slog.New(slog.NewTextHandler(&said, nil))

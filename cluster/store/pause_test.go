@@ -16,6 +16,9 @@ import (
 // A process is paused in the middle of a write, for longer than the deadline. The write succeeds
 // after the process is resumed.
 func TestPauseIsNoHungDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	const (
 		deadline = 3 * time.Second
 		isChild  = "FERRY_TEST_PAUSES_ITSELF"

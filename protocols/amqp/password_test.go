@@ -24,8 +24,7 @@ func changeExtras(t *testing.T, n *amqptest.Node, change func(*access.Extras)) {
 
 // setPassword gives the user app a password for the login name svc.orders.
 func setPassword(t *testing.T, n *amqptest.Node, password string) {
-	p, err := access.NewPassword("svc.orders", "app", access.NewSecret(password))
-	require.NoError(t, err)
+	p := amqptest.Password(t, "svc.orders", "app", password)
 	changeExtras(t, n, func(x *access.Extras) { x.SetPassword(p) })
 }
 

@@ -51,6 +51,9 @@ func TestAnExportHasItsNotesAsComments(t *testing.T) {
 }
 
 func TestAFileIsRefusedWhileAnotherTakesLongToRead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	c := caller{T: t, node: doortest.Start(t)}
 	const file = "queues:\n  - name: jobs\n"
 	done := httpapi.KeepReading()

@@ -153,5 +153,7 @@ func collectingTake(c caller, q string) {
 	c.want(200, "POST queues/"+q+"/messages", "short lease")
 	began := time.Now()
 	c.want(200, "POST queues/"+q+"/take?max=2&collect_ms=60000&lease_ms=1000").has("messages.0.body", "short lease")
-	require.Less(c, time.Since(began), 30*time.Second)
+	if !testing.Short() {
+		require.Less(c, time.Since(began), 30*time.Second)
+	}
 }

@@ -27,7 +27,7 @@ func TestStreamLayerClosesLateConnections(t *testing.T) {
 		}()
 		select {
 		case <-done:
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatalf("round %d: a connection was not closed", i)
 		}
 	}

@@ -19,5 +19,7 @@ func TestOnlyASlowMatchWaitsForAnotherSlowOne(t *testing.T) {
 	begin := time.Now()
 	_, err = Match(begin, pattern, strings.Repeat("a", 60))
 	require.ErrorIs(t, err, errTooSlow)
-	require.Less(t, time.Since(begin), maxMatchTime, "it has run without a turn")
+	if !testing.Short() {
+		require.Less(t, time.Since(begin), maxMatchTime, "it has run without a turn")
+	}
 }

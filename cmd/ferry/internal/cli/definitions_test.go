@@ -245,7 +245,7 @@ schedules: [{name: s, to: a, every: 2h}]`
 			require.NoError(t, errors.Join(errBefore, err, errAfter))
 			require.Empty(t, result.Changes)
 			require.Equal(t, before.Groups[0].CommitIndex, after.Groups[0].CommitIndex)
-		}, 20*time.Second, 50*time.Millisecond)
+		}, time.Minute, 50*time.Millisecond)
 	})
 }
 

@@ -13,6 +13,9 @@ import (
 // TestConsumeWithoutLeader: a queue counts as empty only if its leader could have sent
 // messages.
 func TestConsumeWithoutLeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	t.Parallel()
 	drain := []string{"consume", "q", "--idle", "10ms", "--ack=false", "--timeout", "3s"}
 	queue := transport.QueueReply{Name: "q"}

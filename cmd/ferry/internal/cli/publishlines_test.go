@@ -61,7 +61,9 @@ func TestLinesEndWithTheirSignal(t *testing.T) {
 		began := time.Now()
 		r := ferryContext(ctx, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": "1h"}, "one\ntwo\nthree", "publish", "q", "--lines")
 		require.Equal(t, ExitInterrupted, r.code, r.err)
-		require.Less(t, time.Since(began), 30*time.Second)
+		if !testing.Short() {
+			require.Less(t, time.Since(began), 30*time.Second)
+		}
 		if r.out == "confirmed 0 of 3 messages\nnot stored: lines 1-3\n" {
 			return
 		}
@@ -72,6 +74,9 @@ func TestLinesEndWithTheirSignal(t *testing.T) {
 // TestLinesEndWithTheirTimeout: the command does not wait for ever for a cluster that has stopped
 // answering.
 func TestLinesEndWithTheirTimeout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	t.Parallel()
 	n := newFakeNode(t)
 	n.silent = true

@@ -104,8 +104,10 @@ func TestPendingChangeIsRepeated(t *testing.T) {
 	require.Equal(t, transport.ShardChange{Shard: "web", Names: []string{"tax.>"}, Users: []string{"old"}, Count: 2, Durability: api.DurabilityMemory},
 		controlBody[transport.ShardChange](n, 1))
 
-	n = shardedNode(t, twoShards(), shardReply(transport.ShardReply{Pending: true}))
-	require.Contains(t, n.run(ExitUnknown, "", "shard", "create", "web", "--timeout", "1s").err, "goes on")
+	if !testing.Short() { // the first answer must come within the timeout
+		n = shardedNode(t, twoShards(), shardReply(transport.ShardReply{Pending: true}))
+		require.Contains(t, n.run(ExitUnknown, "", "shard", "create", "web", "--timeout", "1s").err, "goes on")
+	}
 
 	n = shardedNode(t, twoShards(), shardReply(transport.ShardReply{Pending: true}), transport.Errorf(api.CodeNotFound, "no such shard"))
 	require.Equal(t, "shard web deleted\n", n.run(ExitOK, "", "shard", "delete", "web").out)

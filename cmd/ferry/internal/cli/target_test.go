@@ -57,6 +57,9 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 				t.Parallel()
 				timeout := patience
 				if strings.HasPrefix(c.env[url], leaderless.url) {
+					if testing.Short() {
+						t.Skip("depends on real time")
+					}
 					timeout = "1s" // the node must get to answer, also on a busy machine
 				} else if c.code == ExitUnavailable {
 					timeout = "50ms"

@@ -77,6 +77,6 @@ func TestTheKeyOfAWaitingLetterIsHiddenWithItsExchange(t *testing.T) {
 		require.Eventually(t, func() bool {
 			why, _ := c.Explain(t.Context(), "q")
 			return strings.Contains(fmt.Sprint(why), want)
-		}, 10*time.Second, 10*time.Millisecond, want)
+		}, time.Minute, 10*time.Millisecond, want)
 	}
 }

@@ -131,9 +131,8 @@ func TestSettingAnOperatorPolicyLowersWhatUpdatesHaveRaised(t *testing.T) {
 func TestAPasswordCreatesNoQueueWithoutItsOperatorPolicyInTheConsole(t *testing.T) {
 	n := amqptest.Start(t, "--console", "write") // alone, because a hash must not outlast the login
 	n.AddUser(owner("ann", ">"))
-	password, err := access.NewPassword("ann", "ann", access.NewSecret("example"))
-	require.NoError(t, err)
-	_, err = n.Conn.ChangeExtras(t.Context(), func(_ *access.Document, x *access.Extras) error { x.SetPassword(password); return nil })
+	password := amqptest.Password(t, "ann", "ann", "example")
+	_, err := n.Conn.ChangeExtras(t.Context(), func(_ *access.Document, x *access.Extras) error { x.SetPassword(password); return nil })
 	require.NoError(t, err)
 	setOperatorPolicy(t, n, "/", "", `{"max-length":3}`)
 	browser := *n.Client

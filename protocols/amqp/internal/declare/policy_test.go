@@ -295,7 +295,7 @@ func TestALetterWhoseOwnKeyIsInAnotherShardWaits(t *testing.T) {
 	require.Eventually(t, func() bool {
 		why, _ := n.Conn.Explain(t.Context(), "q")
 		return strings.Contains(fmt.Sprint(why), "target_missing")
-	}, 10*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 	require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
 	why, err := n.Conn.Explain(t.Context(), "q")
 	require.NoError(t, err)

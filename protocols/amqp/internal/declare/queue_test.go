@@ -216,6 +216,9 @@ func TestAnExclusiveQueueBelongsToItsConnection(t *testing.T) {
 }
 
 func TestADeclarationWaitsForADetachedOwner(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	t.Parallel()
 	n, ctx := amqptest.Start(t), t.Context()
 	network, cut := context.WithCancel(ctx)

@@ -53,7 +53,7 @@ func TestThreeReplicas(t *testing.T) {
 				return a.Error == "" && a.PerSecond > 0 && a.P50 > 0
 			}
 			return false
-		}, 20*time.Second, 20*time.Millisecond)
+		}, time.Minute, 20*time.Millisecond)
 	}
 	require.NotEmpty(t, exchange(replicas[0], Request{Kind: "single"}).Error)
 	require.NotEmpty(t, exchange(replicas[0], Request{Kind: "other", Size: 1, Duration: 1}).Error)

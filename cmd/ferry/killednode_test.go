@@ -1,0 +1,58 @@
+//go:build e2e
+
+package main
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+)
+
+// The clients of a killed node get their exclusive queue, their turn and their unacked messages at another
+// node, long before the 30 s of a silent one. The killed node has no replica of the second shard.
+func TestAMQPClientsOfAKilledNodeGoOnAtOnce(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cluster, conn, channelAfter := startAMQPCluster(t, ctx)
+	_, err := conn.CreateShard(ctx, "far", client.ShardSettings{Names: []string{"far.>"}, Replicas: 1})
+	require.NoError(t, err)
+	layout, err := conn.Shards(ctx)
+	require.NoError(t, err)
+	victim := cluster.Nodes()[slices.IndexFunc(cluster.Nodes(), func(n *nodes.Node) bool { return n.Name != layout.Shards[1].Nodes[0] })]
+
+	receive := func(ch *amqp.Channel, first bool) {
+		for _, shard := range []string{"far.", "main."} {
+			for _, kind := range []string{"exclusive", "single", "unacked"} {
+				_, err := ch.QueueDeclare(shard+kind, false, false, kind == "exclusive", false, amqp.Table{"x-single-active-consumer": kind == "single"})
+				require.NoError(t, err)
+				if first || kind == "exclusive" {
+					require.NoError(t, ch.Publish("", shard+kind, true, false, amqp.Publishing{}))
+				}
+				deliveries, err := ch.Consume(shard+kind, "", false, false, false, false, nil)
+				require.NoError(t, err)
+				amqptest.Receive(t, deliveries)
+			}
+		}
+	}
+	// The new shard raises its machine version a moment after it opens, and reports that to the victim.
+	require.Eventually(t, func() bool {
+		info, err := conn.Cluster(ctx)
+		return err == nil && len(info.Groups) == 2 && info.Groups[1].MachineVersion == int(command.VersionCurrent)
+	}, time.Minute, 20*time.Millisecond)
+	time.Sleep(2 * time.Second)
+	receive(channelAfter(victim, 0), true)
+	require.NoError(t, victim.Kill())
+	killed := time.Now()
+	receive(channelAfter(victim, 1), false)
+	require.Less(t, time.Since(killed), 25*time.Second)
+}
