@@ -78,7 +78,7 @@ help: ## list the targets
 test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
 	.ci/run
 
-test-race: ## the same with the race detector (C compiler)
+test-race: ## the same and the long ones, with the race detector (C compiler)
 	scripts/test.sh test-race
 
 test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)

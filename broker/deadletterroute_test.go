@@ -192,6 +192,9 @@ func TestLetterWithoutRoomForItsHistoryDoesNotCircle(t *testing.T) {
 }
 
 func TestEachDeadLetterIsRoutedOnceInFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for seed := range uint64(3) {
 		synctest.Test(t, func(t *testing.T) {
 			s, r := newRouting(t, client.QueueOptions{MaxReady: new(uint64(0)), RefuseWhenFull: true}), rand.New(rand.NewPCG(seed, 2))

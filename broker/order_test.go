@@ -213,6 +213,9 @@ func (c *publisher) run(ctx context.Context, r *rand.Rand, messages int) {
 // Whatever is refused and repeated, the queues get exactly the confirmed messages of each caller,
 // in the order of its calls. The seed chooses the load, the limits and the faults.
 func TestOrderOfConfirmedMessages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testOrder(t, seed) })

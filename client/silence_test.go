@@ -118,6 +118,9 @@ func TestSlowUploadIsNoSilence(t *testing.T) {
 // While a leader stalls and keeps its term, its clients dial a few times each, not all at once, and
 // stay. Those that wait for nothing do not dial.
 func TestThousandsOfClientsDoNotFloodTheFollowers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const busy, idle = 1000, 1000
 		c := newFakeCluster(t, "n1", "n2", "n3", "n4", "n5")

@@ -77,6 +77,9 @@ func (s *nodeSim) allVote() bool {
 
 // Node a forms the cluster. With one expected node, the others join it.
 func TestClusterFormsAfterAKillAtAnyWrite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for _, expect := range []int{1, 3} {
 		for _, victim := range []string{"a", "b"} {
 			t.Run(fmt.Sprintf("%s of %d", victim, expect), func(t *testing.T) {

@@ -16,6 +16,9 @@ func (gaplessLog) IsMonotonic() bool { return true }
 // leader sends, and differs from the new leader's log. hashicorp/raft would refuse the
 // entries after the snapshot, and receive the same snapshot again and again.
 func TestInstallSnapshotOverDivergentLog(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Run("log with gaps", func(t *testing.T) { installOverDivergentLog(t, false) })
 	t.Run("log without gaps", func(t *testing.T) { installOverDivergentLog(t, true) })
 }

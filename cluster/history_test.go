@@ -55,6 +55,9 @@ func copyFolder(t *testing.T, h *host) *host {
 }
 
 func TestNodeKeepsItsDataFromAnOutdatedMajority(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	nothing := func(*nodeSim, uint32) {}
 	snapshot := func(s *nodeSim, group uint32) { require.NoError(s.t, s.hosts["c"].Group(group).Snapshot()) }
 	rebuild := func(s *nodeSim, group uint32) {

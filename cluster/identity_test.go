@@ -60,6 +60,9 @@ func TestFileMetaReadsAndKeepsTheFormat(t *testing.T) {
 // A damaged file is repaired from the other one. If both are damaged, Load returns an
 // error, so that the node does not start as another server.
 func TestFileMetaSurvivesRot(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	m := FileMeta{Path: filepath.Join(t.TempDir(), "node.json")}
 	want := Identity{Name: "n1", ServerID: newServerID("n1"), ClusterID: newClusterID(), Stored: "0", Wiped: []string{newServerID("n1")}}
 	if err := m.Save(want); err != nil {

@@ -85,6 +85,9 @@ func eachIndexDamage(t *testing.T, test func(t *testing.T, damage func(body.File
 // A leader with a damaged index file makes a good backup, and writes the file again when a follower
 // needs its snapshot.
 func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
 		b, l := newQueueSim(t, 10, withIndexFiles)
 		defer b.close()
@@ -139,6 +142,9 @@ func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
 
 // A running replica finds a damaged index file by itself, so that its next start does not.
 func TestDamagedIndexFileIsFoundInTheBackground(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
 		b, l := newQueueSim(t, 2000, withIndexFiles)
 		defer b.close()

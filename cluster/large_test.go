@@ -67,6 +67,9 @@ func TestLargeEntriesBehindASnapshotAreLimitedInBytes(t *testing.T) {
 
 // Raft applies the log at a start in batches of 64 entries, and captures no snapshot within a batch.
 func TestBodiesOfAReplayDoNotWaitForASnapshot(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const size, messages = 2 << 20, 8
 		var snapshotBytes int64
@@ -87,6 +90,9 @@ func TestBodiesOfAReplayDoNotWaitForASnapshot(t *testing.T) {
 }
 
 func TestLargestBodyIsSentWithASnapshotAndMended(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		b, l := newQueueSim(t, 0, withOwnCuts)
 		defer b.close()

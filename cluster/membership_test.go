@@ -99,6 +99,9 @@ func TestRemoveTheLeader(t *testing.T) {
 }
 
 func TestRemoveKeepsAQuorum(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		s := newNodeSim(t, nil)
 		defer s.close()

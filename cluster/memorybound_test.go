@@ -184,6 +184,9 @@ func TestSlowSnapshotsSlowDownAndThenRefusePublishes(t *testing.T) {
 }
 
 func TestFollowerWithSlowSnapshotsFallsBehindUnlessItIsNeeded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
 		x, y := m.others(l)[0], m.others(l)[1]
 		m.hold(true, x)

@@ -211,6 +211,9 @@ func (b *queueSim) startWithoutBodies(full *host) {
 }
 
 func TestDiskFullOfDeletedMessagesTakesNewOnes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for _, crashes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			disk := &smallDisk{low: 1 << 20}

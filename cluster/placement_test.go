@@ -41,6 +41,9 @@ func (s *nodeSim) removeNode(name string) {
 }
 
 func TestClusterGrowsFromOneNodeAndShrinksAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	withNodes(t, []string{"a"}, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlPlaceName, placeInMemory("clicks"))
 		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "web", Count: 4})

@@ -196,6 +196,9 @@ func TestRaisedNumberOfReplicasWaitsForRoom(t *testing.T) {
 }
 
 func TestRestorePlacesShardsWhereTheyFit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	from := savedShards(t)
 	withUnequalNodes(t, []string{"a", "small", "z"}, func(t *testing.T, s *unequalSim) {
 		time.Sleep(time.Minute)

@@ -63,6 +63,9 @@ func TestReplacedDiskGetsTheVote(t *testing.T) {
 // The waiting time of a minute starts again with each leader, because a new leader
 // does not know when a server last responded.
 func TestNewLeaderWaitsItsOwnMinute(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		s := newNodeSim(t, nil)
 		defer s.close()

@@ -21,6 +21,9 @@ func (s *nodeSim) setReplicas(shard string, n uint32) error {
 }
 
 func TestEveryShardChangesItsNumberOfReplicas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	withFiveNodes(t, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlPlaceName, placeInMemory("clicks"))
 		require.Len(t, s.layout().Named("memory")[0].Nodes, 5, "as many as main has")

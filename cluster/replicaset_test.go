@@ -152,6 +152,9 @@ func (f failingSteps) Save(id Identity) error {
 // Whatever step of a rebuild fails, the next start has either the old ID with the old stores, or a new ID.
 // The error never makes the caller wipe the whole node.
 func TestInterruptedRebuildOfAReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	var left atomic.Int64
 	eachGroup(t, func(_ string, o *NodeOptions) {
 		f, wipe := failingSteps{o.Meta, &left}, o.WipeStores
@@ -196,6 +199,9 @@ func TestRebuildsOfAReplicaAreLimited(t *testing.T) {
 
 // A link to a node does not make a wiped server reachable. The other group serves meanwhile.
 func TestWipedMajorityIsReportedAsUnreachable(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	eachGroup(t, nil, func(t *testing.T, s *nodeSim, group uint32) {
 		l := s.leaderOf(group)
 		for _, h := range s.others(l) {

@@ -126,6 +126,9 @@ func (s *nodeSim) followingFounder() (*host, uint32) {
 func (s *nodeSim) emptyDisk(h *host) *host { return s.add(h.name) }
 
 func TestShardsAreRestoredToAClusterOfAnySize(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	from := savedShards(t)
 	for _, names := range [][]string{{"x"}, {"a", "y", "z"}, sixNodes} {
 		withNodes(t, names, func(t *testing.T, s *nodeSim) {
@@ -144,6 +147,9 @@ func TestShardsAreRestoredToAClusterOfAnySize(t *testing.T) {
 
 // The cluster has a newer layout than the backup, has used its numbers, and has nodes without main.
 func TestRestoreIntoAClusterWithALayout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	from := savedShards(t)
 	withNodes(t, sixNodes, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlRebalance, transport.PlacementChange{})
@@ -422,6 +428,9 @@ func TestRestoredShardWaitsForItsFounder(t *testing.T) {
 }
 
 func TestRestoredShardNeverStartsEmptyByItself(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	from := savedShards(t)
 	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
 		h, group := s.commitWithoutAFounder(from.data)
@@ -450,6 +459,9 @@ func TestRestoredShardNeverStartsEmptyByItself(t *testing.T) {
 
 // All nodes are killed at some moment between the commit and the opening of the shards.
 func TestKillsAfterTheCommitLoseNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	from := savedShards(t)
 	for _, after := range []time.Duration{0, time.Millisecond, 50 * time.Millisecond, 300 * time.Millisecond, time.Second} {
 		withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {

@@ -47,6 +47,9 @@ func logLength(t *testing.T, h *host) uint64 {
 }
 
 func TestLogIsTrimmedDuringTheAlarmAndWhenQuiet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		disks := newSmallDisks()
 		b, l := newQueueSim(t, 1500, disks.tweak)

@@ -146,6 +146,9 @@ func TestDisksThatHaveJustBecomeSlowSplitNoVote(t *testing.T) {
 }
 
 func TestShardOnSlowDisksOpensInItsFirstGenerationAndRecovers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for _, millis := range []time.Duration{500, 1200} {
 		t.Run(fmt.Sprint(millis*time.Millisecond), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -14,6 +14,9 @@ import (
 // Raft's VerifyLeader counts every answer that it gets during the call, also one from long ago that
 // has waited for the leader's write.
 func TestHeldAnswersDoNotConfirmADeposedLeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	reads := 0
 	for range 60 {
 		synctest.Test(t, func(t *testing.T) {

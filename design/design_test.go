@@ -201,6 +201,9 @@ func TestLargestGroup(t *testing.T) {
 // TestAnyNeeds checks that all valid needs lead to a setup that copes with them, and that the
 // answer comes soon.
 func TestAnyNeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	random := rand.New(rand.NewPCG(1, 1))
 	pick := func(from, to time.Duration) time.Duration {
 		return from + time.Duration(random.Float64()*random.Float64()*float64(to-from))
@@ -263,6 +266,9 @@ func TestWaitFormula(t *testing.T) {
 // TestWaitAgainstSimulation compares the formula with a simulation, and the simulation with
 // Little's law: the number of waiting messages is their rate times their waiting time.
 func TestWaitAgainstSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for _, c := range []struct {
 		rate     float64
 		handler  time.Duration

@@ -319,6 +319,9 @@ func TestMessagesOfDeletedQueueAreCollected(t *testing.T) {
 
 // Limits that only many commands reach.
 func TestCountsAreLimited(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	d := newDriver(t)
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	var consumes []command.Command

@@ -144,6 +144,9 @@ func shuffled(all []MessageInfo) []MessageInfo {
 // Whatever happens to a queue, a search finds exactly its messages with the IDs, and the index is empty
 // when the queue is.
 func TestIDsAreFoundWhileTheQueueChanges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	d := newDriver(t)
 	rng := rand.New(rand.NewPCG(3, 4))
 	d.ok(&command.SetVersion{Version: command.VersionCurrent})

@@ -18,6 +18,9 @@ import (
 // bytes if it only waits, 128 if it is leased or has a timer. A message that was published alone
 // takes more until its body is in a file. MessageMemory returns about the same.
 func TestMemoryOfMessages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	const messages, many = 1 << 14, 256
 	for _, c := range []struct {
 		name      string

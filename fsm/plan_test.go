@@ -112,6 +112,9 @@ func missed(s *state) (n uint64) {
 // one. There are two differences: subqueues that evictions emptied still count in the plan,
 // and a message that is refused by a full queue leads to evictions.
 func TestPlanAgreesWithOneByOne(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	taken, causes := map[bool]int{}, map[api.Cause]int{}
 	for seed := range uint64(400) {
 		p := newPlanned(t, seed)

@@ -8,6 +8,9 @@ import (
 // Random entries have the same outcome on a replica that is restored before each of them.
 // Every invariant holds after each entry, even if it leaves work for the next.
 func TestRandomReplicas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for range 60 {
 		seed := rand.Uint64()
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -60,6 +60,9 @@ func checkRaise(t *testing.T, s *state) {
 // A snapshot of a released build is restored, has the same bytes when it is written again,
 // and can apply the rest of the log.
 func TestReleasedSnapshotsAreRestored(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for _, r := range releases {
 		t.Run(fmt.Sprint("version ", r.version), func(t *testing.T) { restoreSnapshots(t, r.logs(t)) })
 	}

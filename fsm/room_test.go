@@ -13,6 +13,9 @@ import (
 // A message that is refused because the entry may not evict enough others is stored after
 // some retries, if it would be stored without this limit.
 func TestRoomIsMadeInTheEnd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	refused := 0
 	for seed := range uint64(300) {
 		p := newPlanned(t, seed)

@@ -18,6 +18,9 @@ func createWith(h command.OpHeader, name string, r api.QueueRules) *command.Queu
 }
 
 func TestASessionOwnsALimitedNumberOfQueues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	d := newOptionsDriver(t)
 	h := d.as("")
 	next := func() command.OpHeader {

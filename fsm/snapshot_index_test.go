@@ -123,6 +123,9 @@ func TestSnapshotWritesOnlyNewChunks(t *testing.T) {
 
 // While a backlog grows and shrinks, its index files are few and at least half live.
 func TestIndexFilesAreBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	x := newIndexed(t, 0)
 	x.ok(&command.QueueCreate{OpHeader: x.op(), Queue: "groups"})
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -3,8 +3,8 @@
 #
 # The package and the build tag of a test's file decide its level:
 #
-#   test        files without a tag, outside the packages of the harness
-#   test-race   the same with the race detector, which the next two use as well
+#   test        files without a tag, outside the packages of the harness, with -short
+#   test-race   the same without -short, and with the race detector, which the next two use as well
 #   test-e2e    files with the tag e2e, in any package: real nodes, signals, small disks
 #   test-tools  the packages of the harness; a file there has the tag tools if it needs root or
 #               real nodes
@@ -24,11 +24,14 @@ packages() {
 	go list -tags tools ./... | grep "$@" -E "^$(go list -m)/($harness)(/|\$)"
 }
 
+# packages_of FILE...
+packages_of() { printf './%s\n' "$@" | sed 's|/[^/]*$||' | sort -u; }
+
 # Runs the tests of the files with the tag e2e, and not the other tests of their packages.
 e2e() {
 	list=$(files '*_test.go' | grep -v '^jepsen/overload/' | xargs grep -l '^//go:build .*e2e')
 	names=$(sed -nE 's/^func ((Test|Fuzz|Example)[A-Za-z0-9_]*)\(.*/\1/p' $list | sort -u | paste -sd '|' -)
-	race_tests -tags e2e -p 1 -parallel $at_once -run "^($names)\$" $(echo "$list" | sed -E 's|(.*)/.*|./\1|' | sort -u)
+	race_tests -tags e2e -p 1 -parallel $at_once -run "^($names)\$" $(packages_of $list)
 }
 
 # faults SET NEMESES: short runs of the fault suite.
@@ -51,13 +54,16 @@ require_lab() {
 require Go command -v go
 case $target in
 test)
-	part build build
-	part tests tests -p $at_once -parallel $at_once $(packages -v)
+	export GOGC=400 # saves a sixth of the CPU time
+	part tests tests -short -p $at_once -parallel $at_once $(packages -v)
 	;;
 test-race)
 	require_c
-	part build build
-	part tests race_tests -p $((at_once - 1)) $(packages -v)
+	# The long tests in these directories do one step at a time. The race detector would only slow them down.
+	list=$(grep -rlF --include='*_test.go' 't.Skip("long")' fsm design client/definitions cmd)
+	names=$(awk -F '[ (]' '/^func / { name = $2 } /t.Skip\("long"\)/ { print name }' $list | paste -sd '|' -)
+	part sequential tests -p $at_once -run "^($names)\$" $(packages_of $list)
+	part tests race_tests -p $((at_once - 1)) -skip "^($names)\$" $(packages -v)
 	;;
 test-e2e)
 	require_lab

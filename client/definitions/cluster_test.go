@@ -353,6 +353,9 @@ func TestAClusterBeforeVersion3HasQueuesAndTopics(t *testing.T) {
 }
 
 func TestThousandsOfQueues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	s := newSite(t)
 	var file strings.Builder

@@ -74,6 +74,9 @@ func TestAPublisherGetsItsExchangesButNoQueue(t *testing.T) {
 
 // The reference is a backtracking engine like RabbitMQ's, not the parser that the import uses.
 func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(all ...string) string { return all[random.IntN(len(all))] }

@@ -11,6 +11,9 @@ import (
 
 // The entries are larger than a file of the log, or all in its last file.
 func TestLogKeepsNoMemoryForLargeEntries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	live := func() int {
 		var m runtime.MemStats
 		runtime.GC()

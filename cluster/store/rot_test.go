@@ -130,6 +130,9 @@ func damages(t *testing.T, dir string, r *rand.Rand) (all []damage) {
 // ErrDataLost, or a store with all data except snapshots that the log replaces. It never
 // hangs or ends the process.
 func TestRotOfAnyFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	seed := *rotSeed
 	if seed == 0 {
 		seed = rand.Uint64()

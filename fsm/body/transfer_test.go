@@ -80,6 +80,9 @@ func (b *bodies) viewOf(files *MemoryFiles) *View {
 // Three nodes cut their files at other entries. The receiver has missed the end, one of its files is
 // damaged, and the first sender stops half way.
 func TestReceiverGetsOnlyWhatItLacks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	for seed := range uint64(40) {
 		b := newBodies(t, seed)
 		for range 400 {

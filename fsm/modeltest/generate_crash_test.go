@@ -12,6 +12,9 @@ import (
 // Histories of one queue whose consumers crash often reach the rules for suspects, which other histories
 // seldom do. Some begin at version 2, and are raised while suspects wait.
 func TestCrashesAgainstModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	c := newCoverage()
 	floors := map[string]int{
 		"messages after one crash": 1, "messages leased alone": 1, "suspects that are set aside": 1,

@@ -101,6 +101,9 @@ func (g *generator) letterCommand(t *rapid.T) Command {
 }
 
 func TestRefusedLettersAgainstModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	c := newCoverage()
 	var refuses, drops bool
 	checkUntil(t, func() bool { return refuses && drops }, func(t *rapid.T) {

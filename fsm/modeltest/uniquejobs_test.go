@@ -15,6 +15,9 @@ import (
 
 // Histories in which most queues have unique jobs, and most messages one of a few IDs.
 func TestUniqueJobsAgainstModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	c := newCoverage()
 	floors := []string{"unique jobs", "successors", "replaced jobs", "jobs that are leased"}
 	reached := func() bool {

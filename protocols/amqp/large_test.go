@@ -12,6 +12,9 @@ import (
 )
 
 func TestLargeMessages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	n := amqptest.Start(t, "--message-max", "16MiB")
 	largest := make([]byte, 16<<20)

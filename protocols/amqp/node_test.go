@@ -411,6 +411,9 @@ func TestAnIdleConnectionKeepsNoMessage(t *testing.T) {
 
 // Clients with one thread, such as py-amqp, read nothing while they publish.
 func TestAClientWithManyBusyConsumersCanPublishWithoutReading(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	const consumers, count, size = 16, 4, 900_000
 	n := amqptest.Start(t)
@@ -459,6 +462,9 @@ func TestAClientWithManyBusyConsumersCanPublishWithoutReading(t *testing.T) {
 }
 
 func TestWithoutALeaderAConnectionIsClosedAndNothingIsNacked(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	nodes := amqptest.StartCluster(t)
 	conn := nodes[0].Dial()

@@ -197,6 +197,9 @@ func (s surfaces) shows(queue string, row *settings.Setting, plain string) {
 }
 
 func TestEverySettingPassesThroughEverySurface(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	s := newSurfaces(t)
 	s.want(ExitOK, "queue create other")
