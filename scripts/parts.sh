@@ -59,6 +59,6 @@ tests() { go test -count=1 -vet=off -ldflags=-w -timeout 20m "$@"; }
 
 # Only the race detector needs C. Programs that the tests build use the packages compiled without it.
 race_tests() (
-	export CGO_ENABLED=1
+	export CGO_ENABLED=1 GORACE="atexit_sleep_ms=0 ${GORACE:-}" # or each program sleeps for a second at its end
 	tests -race -exec 'env CGO_ENABLED=0' "$@"
 )
