@@ -287,6 +287,9 @@ func TestAnOperatorSeesAndClosesConnections(t *testing.T) {
 }
 
 func TestARateBlocksAConnectionAndLosesNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("depends on real time")
+	}
 	t.Parallel()
 	const rate, count = 20, 80
 	n, user := amqptest.Start(t), app()

@@ -51,7 +51,7 @@ func TestAnyLoginIsAnonymousUntilThereIsAnotherUser(t *testing.T) {
 	require.Equal(t, "open", refusal(t, n, false, "guest", "guest", "/"))
 }
 
-// Not parallel: with the race detector a hash takes seconds, and a login may take only 10 s.
+// Not parallel: a refused login may cost a slow hash, and a login may take only 10 s.
 func TestPasswordWorksAtEveryNodeUntilItIsChanged(t *testing.T) {
 	nodes := amqptest.StartCluster(t)
 	first := nodes[0]

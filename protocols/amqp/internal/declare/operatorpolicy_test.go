@@ -129,7 +129,8 @@ func TestSettingAnOperatorPolicyLowersWhatUpdatesHaveRaised(t *testing.T) {
 }
 
 func TestAPasswordCreatesNoQueueWithoutItsOperatorPolicyInTheConsole(t *testing.T) {
-	n := amqptest.Start(t, "--console", "write") // alone, because a hash must not outlast the login
+	t.Parallel()
+	n := amqptest.Start(t, "--console", "write")
 	n.AddUser(owner("ann", ">"))
 	password := amqptest.Password(t, "ann", "ann", "example")
 	_, err := n.Conn.ChangeExtras(t.Context(), func(_ *access.Document, x *access.Extras) error { x.SetPassword(password); return nil })
