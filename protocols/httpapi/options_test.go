@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
