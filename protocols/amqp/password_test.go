@@ -51,8 +51,8 @@ func TestAnyLoginIsAnonymousUntilThereIsAnotherUser(t *testing.T) {
 	require.Equal(t, "open", refusal(t, n, false, "guest", "guest", "/"))
 }
 
-// Not parallel: a refused login may cost a slow hash, and a login may take only 10 s.
 func TestPasswordWorksAtEveryNodeUntilItIsChanged(t *testing.T) {
+	t.Parallel()
 	nodes := amqptest.StartCluster(t)
 	first := nodes[0]
 	addVhost(t, first, "/")
@@ -89,8 +89,8 @@ func TestPasswordWorksAtEveryNodeUntilItIsChanged(t *testing.T) {
 	require.Contains(t, refusal(t, first, false, "svc.orders", "old", "/"), "403 ")
 }
 
-// Not parallel, for the same reason.
 func TestRestoreBringsPoliciesAlwaysAndPasswordsWithTheUsers(t *testing.T) {
+	t.Parallel()
 	from := amqptest.Start(t)
 	_, err := from.Conn.CreateShard(t.Context(), "far", client.ShardSettings{Replicas: 1})
 	require.NoError(t, err)
