@@ -41,6 +41,7 @@ part gofmt formatted
 part levels placed
 part staticcheck install_staticcheck
 part packages lint -tags $tags ./...
+# shellcheck disable=SC2046 # one argument for each package
 part long lint -tags $tags,long $(files '*.go' | xargs grep -l '^//go:build .*long' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 part invariants lint -tags invariants,long ./fsm ./fsm/modeltest
 part slim lint -tags slim ./cmd/ferry/internal/cli
