@@ -33,14 +33,14 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test fuzz clean
+.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-rolling test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test fuzz clean
 
 ##@ Everyday
 
 run: build ## start three nodes and the console; Ctrl-C stops them and deletes their data
 	bin/ferry dev
 
-test: ## the tests in memory, and three nodes that lose their leader; needs only Go
+test: ## the quick tests in memory, and three nodes that lose their leader; needs only Go
 	scripts/test.sh test
 
 lint: ## gofmt, vet and staticcheck, for all modules and build tags
@@ -94,7 +94,10 @@ test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go S
 	scripts/test-doors.sh
 
 test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
-	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
+	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -vet=off -parallel 6 -timeout 15m ./jepsen/access
+
+test-rolling: build $(OLD) ## upgrade a cluster of the last release under load, one node at a time, and go back
+	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -vet=off -timeout 15m ./jepsen -run '^TestRollingUpgrade$$/^last_release$$'
 
 test-release: ## run the README in a fresh clone, and in a fresh Debian with the package and the archive; check the Kubernetes files (root)
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
