@@ -77,6 +77,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} should not lead, warning: {{ $labels.warning }}"
 
+      # Raise the threshold for hard disks, or for nodes in distant regions.
+      - alert: FerrySlowCommits
+        expr: histogram_quantile(0.5, sum by (job, instance, le) (rate(ferry_broker_commit_seconds_bucket[5m]))) > 0.04
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a commit at {{ $labels.instance }} takes {{ $value | humanizeDuration }}, which delays confirms and deliveries"
+
       - alert: FerryLimitNear
         expr: max by (job, instance, limit) (ferry_node_limit_used / ferry_node_limit) >= 0.8
         for: 1m

@@ -237,7 +237,7 @@ func (p prometheus) wantAlerts(t *testing.T, names ...string) {
 		result, err := p.query(`group by (alertname) (ALERTS{alertstate="firing"})`)
 		got = nil
 		for _, s := range result {
-			if name := s.Metric["alertname"]; name != "FerryNodeImpaired" { // the disk of this machine may be slow
+			if name := s.Metric["alertname"]; name != "FerryNodeImpaired" && name != "FerrySlowCommits" { // the disk of this machine may be slow
 				got = append(got, name)
 			}
 		}

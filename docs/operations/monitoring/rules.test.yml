@@ -190,6 +190,24 @@ tests:
         alertname: FerryWrongClock
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, group: "0"}, exp_annotations: {summary: "n1 has a clock that is wrong by 1m 30s"}}]
 
+  - name: all commits of n1 are slow, a few of n2, and n3 no longer leads
+    interval: 15s
+    input_series:
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n1",le="0.032"}', values: '0x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n1",le="0.064"}', values: '0+100x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n1",le="+Inf"}', values: '0+100x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n2",le="0.032"}', values: '0+90x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n2",le="0.064"}', values: '0+90x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n2",le="+Inf"}', values: '0+100x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n3",le="0.032"}', values: '0x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n3",le="0.064"}', values: '100x60'}
+      - {series: 'ferry_broker_commit_seconds_bucket{job="ferry",instance="n3",le="+Inf"}', values: '100x60'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: FerrySlowCommits, exp_alerts: []}
+      - eval_time: 12m
+        alertname: FerrySlowCommits
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1}, exp_annotations: {summary: "a commit at n1 takes 48ms, which delays confirms and deliveries"}}]
+
   - name: disk and memory fill up
     interval: 1m
     input_series:
