@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 )
 
 // sampleEvery is how often the alarms are checked.
@@ -27,6 +28,8 @@ type monitor struct {
 
 	// As of the last check.
 	diskLow, heapFull, filesLow atomic.Bool
+
+	cpuWait atomic.Int64 // moving average of how late the checks begin, in nanoseconds
 }
 
 // replicaHealth is what the monitor knows about one replica.
@@ -34,6 +37,8 @@ type replicaHealth struct {
 	lagging  atomic.Bool  // the state is far behind the log, at the last check
 	slow     atomic.Bool  // writes to the log are slow, at the last check
 	relieved atomic.Int64 // broker time of the last transfer of leadership because of an alarm or warning, from or to this node; 0: never
+
+	disk slowdisk.Comparison // used by watchHealth
 
 	// As of the last log line; used by watchPressure.
 	bodiesFull    atomic.Bool
@@ -95,12 +100,12 @@ func (m *monitor) watchPressure(ctx context.Context) {
 			m.logBodies(rep, status.BodyBytes)
 			m.logBacklog(rep, &status)
 			m.sampleLag(rep)
-			m.sampleWrites(rep)
 			rep.drops.sample(rep.group, m.log, m.now(), false)
 			rep.leases.sample(rep.group)
 		}
 		select {
-		case <-tick.C:
+		case due := <-tick.C:
+			m.sampleCPUWait(time.Since(due))
 		case <-ctx.Done():
 			for _, rep := range m.replicas.all() {
 				rep.drops.sample(rep.group, m.log, m.now(), true)

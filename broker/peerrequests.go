@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -30,6 +31,9 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	},
 	requestAlarms: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.monitor.onAlarms(body)
+	},
+	slowdisk.RequestWrites: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.monitor.onWrites(body)
 	},
 	requestRevision: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.comparer.onRevision(ctx, body)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -56,8 +57,8 @@ type alarmsReply struct {
 	Warnings []string // none from a node of an earlier build
 }
 
-// watchHealth moves leaderships away from this node while it has an alarm or a
-// warning.
+// watchHealth checks the writes of the logs, and moves leaderships away from this node while it
+// has an alarm or a warning.
 func (m *monitor) watchHealth(ctx context.Context) {
 	tick := time.NewTicker(relieveLook)
 	defer tick.Stop()
@@ -68,6 +69,11 @@ func (m *monitor) watchHealth(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		var sampling sync.WaitGroup // a frozen node costs one timeout, and not one for each shard
+		for _, rep := range m.replicas.all() {
+			sampling.Go(func() { m.sampleWrites(ctx, rep) })
+		}
+		sampling.Wait()
 		maps.DeleteFunc(began, func(rep *replica, _ int64) bool { return m.replicas.get(rep.id) != rep })
 		for _, rep := range m.replicas.all() {
 			now := m.now()
@@ -102,7 +108,7 @@ func (m *monitor) relieve(ctx context.Context, rep *replica) (tried bool) {
 	defer cancel()
 	var nodes [refusing][]string // by their health
 	own := m.ownHealth(rep)
-	for _, node := range successors(m.o, rep.id) {
+	for _, node := range m.candidates(ctx, rep, own) {
 		if h, known := m.healthAt(ctx, rep, node); known && h < own {
 			nodes[h] = append(nodes[h], node)
 		}
@@ -112,12 +118,30 @@ func (m *monitor) relieve(ctx context.Context, rep *replica) (tried bool) {
 		alarms, warnings := alarmNames(rep.dispatcher.Status().Alarms), m.warnings(rep)
 		_, err := m.o.Admin.Control(ctx, transport.Control{Kind: controlTransfer, Group: rep.id, Node: node})
 		if err == nil {
+			rep.health.disk.Transferred()
 			m.log.Warn("leadership moved to a healthier node", "group", rep.id, "to", node, "alarms", alarms, "warnings", warnings)
 			return true
 		}
 		m.log.Warn("leadership could not move to a healthier node", "group", rep.id, "asked", node, "alarms", alarms, "warnings", warnings, "error", err)
 	}
 	return tried
+}
+
+// candidates returns the nodes that relieve asks. If a slow disk is the only reason, they must be faster.
+func (m *monitor) candidates(ctx context.Context, rep *replica, own health) (nodes []string) {
+	if own == refusing || m.hasWarning(rep, warningOpenFiles) {
+		return successors(m.o, rep.id)
+	}
+	slow, last := rep.group.SlowLog()
+	if !slow {
+		return rep.health.disk.Successors(time.Now())
+	}
+	for _, r := range m.askWrites(ctx, rep) {
+		if 2*r.Period.Median.Took <= last.Median.Took { // a log that is this slow also yields to one without a measurement
+			nodes = append(nodes, r.Node)
+		}
+	}
+	return nodes
 }
 
 // successors returns the other nodes that may lead a group: with a layout, those whose replicas vote and stay.

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -18,7 +19,12 @@ type slowGroup struct {
 	slow *atomic.Bool
 }
 
-func (g slowGroup) SlowLog() (bool, time.Duration) { return g.slow.Load(), time.Second }
+func (g slowGroup) SlowLog() (bool, slowdisk.Period) {
+	if g.slow.Load() {
+		return true, slowdisk.Period{Median: slowdisk.Write{Took: time.Second}}
+	}
+	return false, slowdisk.Period{}
+}
 
 // A leader whose disk is slow, or that can open few more files, refuses nothing. It
 // transfers leadership to a node without a warning, at most once a minute.

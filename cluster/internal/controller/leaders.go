@@ -7,7 +7,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -66,13 +68,36 @@ func spread(seats []seat) {
 	}
 }
 
+// slowNodes returns the nodes with the warning slow_disk in any shard, in order. All shards of a node
+// share its disk, but an idle one does not measure it.
+func (c *Controller) slowNodes(ctx context.Context, l *layout.Layout) (slow []string) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var nodes []string
+	for _, n := range l.Nodes {
+		if c.up(l)(n.Name) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	for _, r := range link.AskAll[slowdisk.Request, slowdisk.Reply](ctx, c.o.Peers, nodes, slowdisk.RequestWrites, slowdisk.Request{}) {
+		if r.Slow {
+			slow = append(slow, r.Node)
+		}
+	}
+	slices.Sort(slow)
+	return slow
+}
+
 // evenLeaders performs transport.ControlEvenLeaders.
 func (c *Controller) evenLeaders(ctx context.Context, _ transport.Control) (transport.ShardReply, error) {
 	l := c.o.Catalog.Layout()
+	slow := c.slowNodes(ctx, l)
 	var seats []seat
 	for _, s := range slices.Backward(l.Shards) { // main moves only if no other seat can
 		if lead, led := c.o.Catalog.Lead(s.Group); led && s.IsOpen() {
-			voters := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool { return !s.Plans(node) || !c.up(l)(node) })
+			voters := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool {
+				return !s.Plans(node) || !c.up(l)(node) || slices.Contains(slow, node)
+			})
 			seats = append(seats, seat{s.Group, lead.Node, voters})
 		}
 	}
@@ -87,6 +112,9 @@ func (c *Controller) evenLeaders(ctx context.Context, _ transport.Control) (tran
 	}
 	transfers.Wait()
 	reply := transport.ShardReply{Revision: l.Revision}
+	for _, node := range slow {
+		reply.Notes = append(reply.Notes, fmt.Sprintf("no leader moves to node %s, because it has the warning slow_disk", node))
+	}
 	for i, s := range slices.Backward(seats) {
 		if errs[i] != nil {
 			reply.Notes = append(reply.Notes, fmt.Sprintf("node %s still leads shard %s: %v", before[i].leader, l.NameOf(s.group), errs[i]))

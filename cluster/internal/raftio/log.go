@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 )
 
 // The bounds of a Log's cache.
@@ -88,11 +90,11 @@ func (l *Log) Uncached() raft.LogStore { return l.large }
 func (l *Log) Writing() bool { return l.timed.writing.Load() }
 
 // Slow reports whether the disk is so slow that another node should lead. It also returns the
-// median duration of the last writes.
-func (l *Log) Slow() (slow bool, median time.Duration) {
+// last period of writes.
+func (l *Log) Slow() (slow bool, last slowdisk.Period) {
 	l.timed.mu.Lock()
 	defer l.timed.mu.Unlock()
-	return l.timed.slow, l.timed.median
+	return l.timed.slow, l.timed.last
 }
 
 type configurationScan struct {

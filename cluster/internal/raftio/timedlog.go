@@ -1,17 +1,21 @@
 package raftio
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 )
 
 // A leader commits an entry only when it is in its own log (leaderLog).
 // So a slow disk of the leader delays every confirm, even if the followers' disks are
 // fast. All members write the same entries, so each of them can measure its own disk.
+// Package slowdisk compares their measurements. The limits here hold without a comparison.
 const (
 	// The log is slow when the median write takes slowWrite or longer. An SSD needs 0.1
 	// to 5 ms, a hard disk 10 to 30 ms. The log stays slow until the median is below
@@ -37,12 +41,13 @@ type timedLog struct {
 	onWrite func(time.Duration)
 	writing atomic.Bool
 
-	mu        sync.Mutex
-	began     time.Time       // start of the period's first write
-	durations []time.Duration // of the period's writes, up to writesMax
-	median    time.Duration   // of the last period
-	slow      bool
-	slowSeen  time.Time // end of the last slow period
+	mu       sync.Mutex
+	began    time.Time        // start of the period's first write
+	first    uint64           // index of its first entry
+	writes   []slowdisk.Write // of the period's writes, up to writesMax
+	last     slowdisk.Period
+	slow     bool
+	slowSeen time.Time // end of the last slow period
 }
 
 // IsMonotonic reports whether the store refuses gaps.
@@ -55,34 +60,43 @@ func (l *timedLog) StoreLogs(entries []*raft.Log) error {
 	defer l.writing.Store(false)
 	began := time.Now()
 	err := l.LogStore.StoreLogs(entries)
-	if err == nil {
+	if err == nil && len(entries) > 0 {
 		ended := time.Now()
 		l.onWrite(ended.Sub(began))
-		l.add(began, ended, max(1, largeBytes(entries)/largeEntry))
+		l.add(began, ended, entries)
 	}
 	return err
 }
 
 // add counts a write with the time for one of its parts: large entries take long on a good disk too.
 // If there are enough writes, it ends the period.
-func (l *timedLog) add(began, ended time.Time, parts int64) {
+func (l *timedLog) add(began, ended time.Time, entries []*raft.Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.durations) == 0 {
-		l.began = began
+	if len(l.writes) == 0 {
+		l.began, l.first = began, entries[0].Index
 	}
-	if len(l.durations) < writesMax {
-		l.durations = append(l.durations, ended.Sub(began)/time.Duration(parts))
+	if len(l.writes) < writesMax {
+		var bytes int64
+		for _, e := range entries {
+			bytes += int64(len(e.Data))
+		}
+		parts := max(1, largeBytes(entries)/largeEntry)
+		l.writes = append(l.writes, slowdisk.Write{Took: ended.Sub(began) / time.Duration(parts), Bytes: bytes / parts})
 	}
-	if len(l.durations) < writesMin || ended.Sub(l.began) < writesPeriod {
+	if len(l.writes) < writesMin || ended.Sub(l.began) < writesPeriod {
 		return
 	}
-	slices.Sort(l.durations)
-	l.median, l.durations = l.durations[len(l.durations)/2], l.durations[:0]
+	slices.SortFunc(l.writes, func(a, b slowdisk.Write) int { return cmp.Compare(a.Took, b.Took) })
+	l.last = slowdisk.Period{
+		First: l.first, Last: entries[len(entries)-1].Index,
+		Fast: l.writes[len(l.writes)/10], Median: l.writes[len(l.writes)/2],
+	}
+	l.writes = l.writes[:0]
 	switch {
-	case l.median >= slowWrite:
+	case l.last.Median.Took >= slowWrite:
 		l.slow, l.slowSeen = true, ended
-	case l.median < normalWrite && ended.Sub(l.slowSeen) >= slowLogMin:
+	case l.last.Median.Took < normalWrite && ended.Sub(l.slowSeen) >= slowLogMin:
 		l.slow = false
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/slowdisk"
 )
 
 // pausingLog is a log store whose writes take some time.
@@ -17,6 +19,27 @@ type pausingLog struct {
 func (l *pausingLog) StoreLogs([]*raft.Log) error {
 	time.Sleep(l.pause)
 	return nil
+}
+
+func TestPeriodHasAFastAndTheMedianWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &pausingLog{}
+		l := &timedLog{LogStore: store, onWrite: func(time.Duration) {}}
+		for i := 1; i <= 100; i++ { // 5,050 ms in all
+			store.pause = time.Duration(i) * time.Millisecond
+			if err := l.StoreLog(&raft.Log{Index: uint64(i), Data: make([]byte, i)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := slowdisk.Period{
+			First: 1, Last: 100,
+			Fast:   slowdisk.Write{Took: 11 * time.Millisecond, Bytes: 11},
+			Median: slowdisk.Write{Took: 51 * time.Millisecond, Bytes: 51},
+		}
+		if l.last != want {
+			t.Errorf("got %+v, want %+v", l.last, want)
+		}
+	})
 }
 
 // A log counts as slow when most writes within some seconds are slow, until writes
@@ -38,7 +61,7 @@ func TestSlowLog(t *testing.T) {
 		want := func(slow bool, after string) {
 			t.Helper()
 			if l.slow != slow {
-				t.Errorf("%s: slow is %v, median %v", after, l.slow, l.median)
+				t.Errorf("%s: slow is %v, median %v", after, l.slow, l.last.Median.Took)
 			}
 		}
 		write(10_000, time.Millisecond, 0)
