@@ -48,5 +48,5 @@ part slim lint -tags slim ./cmd/ferry/internal/cli
 for folder in adapters/*/ scripts/doors scripts/release; do
 	part "${folder%/}" module "$folder"
 done
-part scripts/peers go vet -C scripts/peers .
+part scripts/peers go vet -C scripts/peers ./...
 finish
