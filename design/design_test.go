@@ -1,6 +1,7 @@
 package design
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -373,4 +374,12 @@ func TestPatterns(t *testing.T) {
 	}
 	try(Answers{}, Questions)
 	require.Greater(t, valid, 30)
+}
+
+func TestOnlyThePublishedThroughputNamesItsDisk(t *testing.T) {
+	n := Defaults()
+	n.Rate, n.Handler = 40_000, time.Millisecond
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 66,600 on a local disk")
+	n.Throughput = 50_000
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 50,000. Measure")
 }

@@ -187,8 +187,12 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	warn(set.Dedup > 0 && ids > float64(set.DedupCapacity), WarnDedup, "%s messages are published within the deduplication window of %s, and it has %s IDs (at most %s): more are refused. A window of %s would do",
 		Number(ids), durationText(set.Dedup), Number(float64(set.DedupCapacity)), Number(client.MaxDedupCapacity), About(seconds(float64(set.DedupCapacity)/n.highest())))
 	possible := n.Throughput * min(1, 1024/float64(n.Size))
-	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s. Measure yours with `ferry bench --workload e2e --size %d`",
-		Number(n.highest()), Number(possible), n.Size)
+	disk := ""
+	if n.Throughput == publishedThroughput {
+		disk = " on " + publishedDisk
+	}
+	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s%s. Measure yours with `ferry bench --workload e2e --size %d`",
+		Number(n.highest()), Number(possible), disk, n.Size)
 	s.warnShards(warn, n, possible)
 	warn(n.Size > api.MaxMessageBytes, WarnSize, "a message of %s delays all queues of its shard while it is replicated, and --message-max must allow it. Give the queue a shard of its own", sizeText(n.Size))
 	memory := set.Durability == client.DurabilityMemory

@@ -63,6 +63,9 @@ func Defaults() Needs {
 // publishedThroughput was measured for three nodes on one machine. It is the released default of --throughput.
 const publishedThroughput = 66_600
 
+// publishedDisk describes the disk of that machine. A cloud's network disks are slower.
+const publishedDisk = "a local disk that syncs in under 1 ms"
+
 // Bounds of needs.
 const (
 	rateMin     = 0.001
@@ -221,7 +224,7 @@ func (n *Needs) Fields() []Field {
 		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
 		{"nodes", "nodes of the cluster, or of the queue's shard", count(&n.Nodes)},
 		{"memory", "memory of each node", size(&n.Memory)},
-		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e", number(&n.Throughput)},
+		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; the default holds for " + publishedDisk, number(&n.Throughput)},
 	}
 	return append(all, n.Answers.Fields()...)
 }
