@@ -126,7 +126,6 @@ func (f *folderBody) Write(p []byte) (int, error) {
 	if f.dirty += n; err == nil && f.dirty >= flushEvery {
 		f.dirty = 0
 		err = fdatasync(f.file)
-		dropCache(f.file, 0, 0) // the whole file
 	}
 	return n, err
 }

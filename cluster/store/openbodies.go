@@ -14,6 +14,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
@@ -107,6 +108,17 @@ func (r *bodyReader) ReadAt(b []byte, from int64) (int, error) {
 	return d.ReadAt(b, from)
 }
 
+var _ body.Cached = (*bodyReader)(nil)
+
+// DropCache implements body.Cached.
+func (r *bodyReader) DropCache(from, bytes int64) {
+	if d, err := r.all.acquire(r.of); err == nil { // otherwise the next read fails too
+		dropCache(d, from, bytes)
+		r.all.release(d)
+	}
+	runtime.KeepAlive(r)
+}
+
 // acquire returns a descriptor of a file. It waits while all descriptors are in use for other files.
 func (o *openBodies) acquire(p *bodyPath) (*bodyDescriptor, error) {
 	o.mu.Lock()
@@ -128,7 +140,7 @@ func (o *openBodies) acquire(p *bodyPath) (*bodyDescriptor, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.descriptor = &bodyDescriptor{sequentialFile: sequentialFile{File: f}, of: p}
+		p.descriptor = &bodyDescriptor{sequentialFile: sequentialFile{File: f, staysCached: true}, of: p}
 		o.open = append(o.open, p.descriptor)
 	}
 	d := p.descriptor

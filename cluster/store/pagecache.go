@@ -5,9 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// The log and the message bodies pass through the page cache, but do not stay there. Most of them
-// are never read. If they stayed, each write would need new memory, which took a third of the
+// The log passes through the page cache, but does not stay there. Most of it
+// is never read. If it stayed, each write would need new memory, which took a third of the
 // processor time of a virtual machine under load, and would displace the files of other programs.
+//
+// Body files stay. Each of their records will be read, and the records of many queues are interleaved,
+// so a consumer would need one disk access for each message.
 
 // cacheStep is the size of the parts of a file that enter and leave the page cache together.
 const cacheStep = 1 << 20
@@ -20,6 +23,8 @@ type descriptor interface{ Fd() uintptr }
 type sequentialFile struct {
 	*os.File
 	step atomic.Int64 // number of the furthest part that the reader has reached
+
+	staysCached bool // the parts behind the reader stay too
 }
 
 const (
@@ -31,7 +36,7 @@ const (
 func (f *sequentialFile) ReadAt(p []byte, off int64) (int, error) {
 	step, last := off/cacheStep, f.step.Load()
 	if len(p) >= sequentialMin && (step > last || step < last-stepsBehind) && f.step.CompareAndSwap(last, step) && step == last+1 {
-		if from := max(0, step-3*stepsBehind); step > stepsBehind { // parts overlap, as a page may be larger than one
+		if from := max(0, step-3*stepsBehind); step > stepsBehind && !f.staysCached { // parts overlap, as a page may be larger than one
 			dropCache(f.File, from*cacheStep, (step-stepsBehind-from)*cacheStep)
 		}
 		prefetch(f.File, (step+1)*cacheStep, stepsAhead*cacheStep)

@@ -48,6 +48,37 @@ func largeSegment(t *testing.T, records int) (*Segment, *countingFile) {
 	return g, f
 }
 
+// cachedFile is in the page cache, except for the bytes before dropped.
+type cachedFile struct {
+	io.ReaderAt
+	t       *testing.T
+	dropped int64
+}
+
+func (f *cachedFile) DropCache(from, bytes int64) {
+	if from != f.dropped {
+		f.t.Fatalf("dropped up to %d, and then from %d", f.dropped, from)
+	}
+	f.dropped += bytes
+}
+
+func (f *cachedFile) ReadAt(p []byte, from int64) (int, error) {
+	if ahead := f.dropped - from - int64(len(p)); ahead < 0 || ahead > 2*checkAhead {
+		f.t.Fatalf("read at %d with the cache dropped up to %d", from, f.dropped)
+	}
+	return f.ReaderAt.ReadAt(p, from)
+}
+
+func TestCheckReadsTheDiskAndLeavesTheRestCached(t *testing.T) {
+	g, _ := largeSegment(t, 10_000)
+	f := &cachedFile{ReaderAt: g.file, t: t}
+	g.file = f
+	g.Check(func(_ ID, _ int, err error) bool { return err == nil })
+	if f.dropped < g.size {
+		t.Fatalf("dropped %d of %d bytes", f.dropped, g.size)
+	}
+}
+
 func TestRecordsAreReadAhead(t *testing.T) {
 	g, f := largeSegment(t, 10_000)
 	g.Check(func(id ID, _ int, err error) bool {

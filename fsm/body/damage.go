@@ -113,17 +113,34 @@ func (g *Segment) fits(e *entry, data []byte) bool {
 	return data != nil && (g.standIn != nil || len(data) == int(e.length))
 }
 
-// Check reads all records and calls visit for each one, with an error if the record cannot be
+// checkAhead is how much of a file Check drops from the page cache at a time. Its reads bring the part back,
+// so deliveries find nearly all of the file cached. It is a multiple of the largest page.
+const checkAhead = 2 << 20
+
+// DropCache makes the next reads of the file go to the disk, whose damage a cached copy would hide.
+func (g *Segment) DropCache() { g.dropCache(0, g.size) }
+
+func (g *Segment) dropCache(from, bytes int64) {
+	if f, ok := g.file.(Cached); ok && bytes > 0 {
+		f.DropCache(from, bytes)
+	}
+}
+
+// Check reads all records from the disk and calls visit for each one, with an error if the record cannot be
 // read or has a wrong checksum. It stops when visit returns false.
 func (g *Segment) Check(visit func(id ID, length int, err error) bool) {
-	ahead := newReadAhead()
+	ahead, dropped := newReadAhead(), int64(0)
 	for c := g.marks[0]; c.ordinal < g.count; {
 		e := g.next(&c)
+		for ; dropped < int64(e.offset)+int64(e.length)+checkAhead; dropped += checkAhead {
+			g.dropCache(dropped, checkAhead)
+		}
 		_, err := g.loadOwn(ahead, e.offset, e.length)
 		if !visit(e.id(), int(e.length), err) {
 			return
 		}
 	}
+	g.dropCache(dropped, g.size-dropped) // for the next CheckDirectory
 }
 
 // CheckDirectory reads the directory from the file again, and returns an error if the next start could

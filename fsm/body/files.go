@@ -20,6 +20,12 @@ type Files interface {
 	Remove(name string) error
 }
 
+// Cached is an open file whose reads may be answered from the page cache.
+type Cached interface {
+	// DropCache makes the next read of a part of the file go to the disk.
+	DropCache(from, bytes int64)
+}
+
 // File is a new file.
 type File interface {
 	io.Writer
