@@ -70,7 +70,7 @@ func New(o Options) (*Broker, error) {
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
 	b.dispatch = dispatch.NewNode(b.ctx, dispatch.Options{
 		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries, Unsent: b.metrics.unsent,
-		Now: b.now, Send: o.Peers.Send, Request: o.Peers.Request, MayForward: mayForward, Outputs: &o.Budget.Outputs,
+		Now: b.now, Send: o.Peers.Send, Request: o.Peers.Request, MayForward: mayForward, Outputs: &o.Budget.Outputs, Reads: &o.Budget.LargeReads,
 		EntryBytes: o.EntryBytes, EntriesInFlight: o.EntriesInFlight,
 		SubmitQueueBytes: o.SubmitQueueBytes, SessionQueueBytes: o.SessionQueueBytes, ForwardBytes: o.ForwardBytes,
 		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit, Divide: o.Budget.Buffer,

@@ -71,6 +71,7 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 	if len(item.Deliveries) == 0 {
 		return nil
 	}
+	item.FindRecords()
 	now := w.s.c.b.now()
 	w.s.c.b.metrics.sending(item.Deliveries, now, time.Now().UnixMilli())
 	for i := range item.Deliveries {

@@ -42,7 +42,7 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 		return b.relay.OnPolled(body)
 	},
 	dispatch.RequestRecord: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
-		return b.dispatch.OnRecord(ctx, &b.o.Budget.LargeReads, body)
+		return b.dispatch.OnRecord(ctx, body)
 	},
 	requestCloseConnection: onCloseConnection,
 	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {

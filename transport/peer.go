@@ -33,6 +33,7 @@ type PeerSubmit struct {
 	Count    uint32
 	Commands []byte `body:"required"` // Count msgpack binaries; aliases the frame
 	Sessions bool   // only results of the same session must be in order
+	Applied  uint64 // the last entry in the state of the sender's replica; 0: it has none. Only sent with Sessions
 }
 
 // PeerResult is the result of one command.
@@ -108,6 +109,9 @@ func (p PeerSubmit) AppendTo(b []byte) []byte {
 	fields := 3
 	if p.Sessions {
 		fields++
+		if p.Applied > 0 {
+			fields++
+		}
 	}
 	b = wire.AppendArrayLen(b, fields)
 	b = wire.AppendUint(b, uint64(p.Group))
@@ -116,6 +120,9 @@ func (p PeerSubmit) AppendTo(b []byte) []byte {
 	b = append(b, p.Commands...)
 	if p.Sessions {
 		b = wire.AppendBool(b, true)
+		if p.Applied > 0 {
+			b = wire.AppendUint(b, p.Applied)
+		}
 	}
 	return b
 }
@@ -128,9 +135,13 @@ func (p *PeerSubmit) Decode(payload []byte) error {
 	p.Group = c.Uint32()
 	p.First = c.Uint()
 	p.Count, p.Commands = readBinaries(&c, payload, CommandsMax)
-	p.Sessions = false
+	p.Sessions, p.Applied = false, 0
 	if more >= 1 {
 		p.Sessions = c.Bool()
+		more--
+	}
+	if more >= 1 {
+		p.Applied = c.Uint()
 		more--
 	}
 	c.SkipN(more)

@@ -136,6 +136,7 @@ func samples(t testing.TB) []sample {
 		of("peerclock", OpPeerClock, 0, PeerClock{WallMs: 1767225600000}),
 		of("peersubmit", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 2, Commands: []byte{0xc4, 2, 6, 1, 0xc4, 1, 9}}),
 		of("peersubmit-sessions", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 1, Commands: []byte{0xc4, 1, 9}, Sessions: true}),
+		of("peersubmit-applied", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 1, Commands: []byte{0xc4, 1, 9}, Sessions: true, Applied: 77}),
 		of("peerevents", OpPeerEvents, 0, PeerEvents{Term: 7, Results: []PeerResult{{Number: 1000, Result: results[0]}},
 			Deliveries: []PeerDelivery{{Session: sampleSession, Epoch: 2, Delivery: delivery}},
 			Closed:     []PeerClosed{{Session: sampleSession, Epoch: 2, Closed: Closed{Consumer: 2, Code: api.CodeSessionExpired}}}}),

@@ -22,6 +22,9 @@ func (r Ref) Len() int { return len(r.data) + int(r.length) }
 // InMemory returns the number of bytes that the reference keeps in memory.
 func (r Ref) InMemory() int { return len(r.data) }
 
+// InFile reports whether Load has to read a file.
+func (r Ref) InFile() bool { return r.segment != nil }
+
 // Load returns the bytes, which must not be changed. If they are in a file, it reads them
 // and verifies their checksum. A damaged record comes from another node.
 func (r Ref) Load() ([]byte, error) {

@@ -18,7 +18,8 @@
 //
 //   - A Dispatcher has two. The runner proposes or forwards batches in order. The collector
 //     waits for the entries in order and passes on their output.
-//   - A link to another node has one, which sends PeerEvents frames.
+//   - A link to another node has one, which sends PeerEvents frames. It never reads a file: a
+//     session whose output needs that gets a goroutine of its own, see load.go.
 //
 // Invariants:
 //

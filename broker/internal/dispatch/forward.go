@@ -124,6 +124,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 		p.refuseUnserved(&s)
 		return nil
 	}
+	p.noteSubmit(&s)
 	g := newGrouping(d)
 	growing, outcomes := d.submitNeedsRoom(&s), d.prepareAll(&s)
 	number := s.First
@@ -145,7 +146,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 			g.peerResult(&o, frames.Refusal(api.CodeMalformed, "this command is not one of a client"))
 			continue
 		}
-		o.Kind, o.Items = command.Kind(content[0]), messagesOf(content)
+		o.Kind, o.Items, o.session = command.Kind(content[0]), messagesOf(content), sessionOf(content)
 		command := s.Commands[from:c.Offset()]
 		needsRoom := func() bool {
 			if i < len(growing) {
@@ -166,7 +167,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 			command = outcome.command
 		}
 		if s.Sessions {
-			key.session = sessionOf(content)
+			key.session = o.session
 		}
 		d.queue.add(key, o, func(b []byte) []byte { return append(b, command...) })
 	}
@@ -174,6 +175,16 @@ func (p *peer) takeSubmit(payload []byte) error {
 	d.signal()
 	g.flush()
 	return malformed
+}
+
+// noteSubmit keeps what a PeerSubmit says about its sender.
+func (p *peer) noteSubmit(s *transport.PeerSubmit) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.applied[s.Group] = s.Applied; len(p.applied) > unservedMax {
+		clear(p.applied) // most are of deleted shards
+	}
+	p.oneOrder = !s.Sessions
 }
 
 // unservedMax limits the groups without a dispatcher whose refusals a link remembers.

@@ -37,6 +37,9 @@ type Options struct {
 	// Outputs is the pool of the accounts that receivers pass to Output.Hold.
 	Outputs *budget.Pool
 
+	// Reads is the pool for the records that this node loads for another one.
+	Reads *budget.Pool
+
 	// Unsent counts the messages without acks whose client has left this node before they arrive.
 	Unsent prometheus.Counter
 
@@ -140,8 +143,14 @@ type peer struct {
 
 	waiting atomic.Int64 // bytes of the jobs that are not sent yet
 
-	mu    sync.Mutex
-	queue []relayJob // limited by the credit of the consumers there and by the commands that the node may forward
+	loaders sync.WaitGroup // one for each key of loading
+	reads   chan struct{}  // has one element for each read of a file
+
+	mu       sync.Mutex
+	queue    []relayJob             // limited by the credit of the consumers there and by the commands that the node may forward
+	loading  map[loadKey][]relayJob // taken from queue, see load.go
+	applied  map[uint32]uint64      // by group: Applied of the last PeerSubmit
+	oneOrder bool                   // the node needs the results of all sessions in order
 
 	// Only PeerFrame uses these.
 	events   transport.PeerEvents // the frame being handled
@@ -157,6 +166,7 @@ func (n *Node) PeerUp(node string) {
 	p := &peer{
 		node: n, name: node, ctx: ctx, cancel: cancel, done: make(chan struct{}),
 		wake: make(chan struct{}, 1), grouping: newGrouping(nil), unserved: map[uint32]uint64{},
+		reads: make(chan struct{}, linkReadsMax), loading: map[loadKey][]relayJob{}, applied: map[uint32]uint64{},
 	}
 	n.mu.Lock()
 	if n.ctx.Err() != nil {

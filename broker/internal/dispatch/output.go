@@ -25,8 +25,9 @@ type Output struct {
 	account *budget.Account // see Hold
 	held    int
 
-	link      *peer // of another node: the link for the results; nil if there are none
-	restarted bool  // of another node: this node started to lead again in the same term
+	link      *peer           // of another node: the link for the results; nil if there are none
+	sessions  []api.SessionID // of another node: the session of each result
+	restarted bool            // of another node: this node started to lead again in the same term
 }
 
 var outputs = sync.Pool{New: func() any { return new(Output) }}
@@ -38,7 +39,7 @@ func (o *Output) Release() {
 	}
 	clear(o.Results)
 	clear(o.Deliveries)
-	*o = Output{Results: o.Results[:0], Deliveries: o.Deliveries[:0]}
+	*o = Output{Results: o.Results[:0], Deliveries: o.Deliveries[:0], sessions: o.sessions[:0]}
 	outputs.Put(o)
 }
 
@@ -49,6 +50,7 @@ type Delivery struct {
 	Handle *Handle // nil for a client of another node
 	SendBy int64   // only kept for the receiver
 	ref    body.Ref
+	found  bool // ref is from FindRecords
 }
 
 // Size returns the largest size of the delivery in a frame.
@@ -132,7 +134,7 @@ func (g *grouping) peerResult(o *op, r transport.Result) {
 		return
 	}
 	item := g.node(o.peer.name)
-	item.link = o.peer
+	item.link, item.sessions = o.peer, append(item.sessions, o.session)
 	item.Results = append(item.Results, transport.PeerResult{Number: o.number, Result: r})
 }
 
@@ -210,7 +212,7 @@ func (o *Output) add(e *fsm.Effect, h *Handle) {
 			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
 			Attempt: e.Attempt, Failures: e.Failures, LeaseMs: e.LeaseMillis, EnqueuedMs: e.EnqueuedMillis,
 			Death: e.Death, Request: e.Request, Moved: e.Moved,
-		}}, h, 0, e.Body})
+		}}, h, 0, e.Body, false})
 	}
 }
 

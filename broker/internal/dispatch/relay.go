@@ -15,7 +15,7 @@ type relayJob struct {
 	dispatcher *Dispatcher // nil: the output has only results
 	term       uint64
 	output     *Output
-	bytes      int64 // of the records of its deliveries
+	bytes      int64 // that the records of its deliveries take in memory
 }
 
 // relay queues the output of an entry for another node. If there is no link, the output is
@@ -45,20 +45,20 @@ func (p *peer) push(j relayJob) {
 
 func (p *peer) run() {
 	defer close(p.done)
+	defer p.loaders.Wait()
 	for {
 		p.mu.Lock()
 		jobs := p.queue
 		p.queue = nil
 		p.mu.Unlock()
 		for i := range jobs {
+			p.divert(&jobs[i])
 			if err := p.send(&jobs[i]); err != nil {
 				p.node.o.Logger.Debug("relay ended", "node", p.name, "err", err)
 				<-p.ctx.Done() // PeerDown ends the link
 				return
 			}
-			p.waiting.Add(-jobs[i].bytes)
-			jobs[i].output.Release()
-			jobs[i] = relayJob{}
+			p.finish(&jobs[i])
 		}
 		if len(jobs) > 0 {
 			continue
@@ -69,6 +69,13 @@ func (p *peer) run() {
 			return
 		}
 	}
+}
+
+// finish frees a job that was sent.
+func (p *peer) finish(j *relayJob) {
+	p.waiting.Add(-j.bytes)
+	j.output.Release()
+	*j = relayJob{}
 }
 
 // send sends the output of an entry to the node, in one frame unless it is too large.
@@ -85,6 +92,8 @@ func (p *peer) send(j *relayJob) error {
 			return nil
 		}
 		err := p.sendEvents(&e, size)
+		clear(e.Deliveries) // frees their records
+		clear(e.Answers)
 		e.Results, e.Deliveries, e.Closed, e.Answers = e.Results[:0], e.Deliveries[:0], e.Closed[:0], e.Answers[:0]
 		size = n
 		return err
@@ -109,7 +118,7 @@ func (p *peer) send(j *relayJob) error {
 		if err := room(n); err != nil {
 			return err
 		}
-		if d.dropped() || d.load(j.dispatcher) {
+		if d.dropped() || p.read(d.ref, j.dispatcher, d.load) {
 			e.Deliveries = append(e.Deliveries, d.PeerDelivery)
 		}
 		d.drop()
@@ -128,9 +137,10 @@ func (p *peer) send(j *relayJob) error {
 		if err := room(a.Size()); err != nil {
 			return err
 		}
-		if a.load(j.dispatcher) {
+		if p.read(a.ref, j.dispatcher, a.load) {
 			e.Answers = append(e.Answers, a.PeerAnswer)
 		}
+		a.Answer.Record = nil
 	}
 	return p.sendEvents(&e, size)
 }
@@ -157,6 +167,9 @@ func (p *peer) sendEvents(e *transport.PeerEvents, size int) error {
 }
 
 func (p *peer) sendFrame(e *transport.PeerEvents, size int) error {
+	if err := p.ctx.Err(); err != nil { // read may have left out records
+		return err
+	}
 	payload := e.AppendTo(transport.FrameBuffer(size + frames.HeadBytes))
 	defer transport.FreeFrameBuffer(payload) // Send copies it
 	return p.node.o.Send(p.ctx, p.name, transport.Frame{Op: transport.OpPeerEvents, Payload: payload})

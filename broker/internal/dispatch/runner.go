@@ -222,7 +222,7 @@ func (r *runner) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 // dispatcher's queue then fills up, and the callers of Submit wait.
 func (r *runner) forward(leader string, b *batch, first uint64) {
 	d := r.d
-	s := transport.PeerSubmit{Group: d.id, First: first, Count: uint32(len(b.ops)), Commands: b.commands, Sessions: true}
+	s := transport.PeerSubmit{Group: d.id, First: first, Count: uint32(len(b.ops)), Commands: b.commands, Sessions: true, Applied: d.group.Applied()}
 	frame := transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(transport.FrameBuffer(len(s.Commands) + submitHead))}
 	defer transport.FreeFrameBuffer(frame.Payload) // Send copies it
 	d.mu.Lock()

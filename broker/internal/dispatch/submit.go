@@ -49,8 +49,9 @@ type Request struct {
 type op struct {
 	Request
 
-	peer   *peer  // the link to the node that forwarded the command
-	number uint64 // number that the forwarding node gave the command
+	peer    *peer         // the link to the node that forwarded the command
+	number  uint64        // number that the forwarding node gave the command
+	session api.SessionID // of a forwarded command
 
 	own *ownCommand // a command of the broker itself
 

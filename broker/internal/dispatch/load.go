@@ -1,0 +1,160 @@
+package dispatch
+
+import (
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// All clients of a node wait for the goroutine of its link, so that goroutine must not wait for the disk. But the
+// leader has to load the records that the node cannot find: responses, messages without acks, and messages that
+// its replica lacks. So a session with such a record in a file gets a loader, which is a goroutine that sends all
+// output of the session in order until none is left.
+
+// linkReadsMax limits the reads for a link at the same time. More would take the disk's IOPS from the log.
+const linkReadsMax = 2
+
+// loadKey names the output that must stay in order.
+type loadKey struct {
+	group   uint32
+	session api.SessionID
+}
+
+// divert moves a job's output for the sessions that have or need a loader to their loaders. The link's goroutine
+// calls it after it has sent the earlier jobs.
+func (p *peer) divert(j *relayJob) {
+	o := j.output
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	keyOf := func(session api.SessionID) loadKey {
+		if p.oneOrder {
+			return loadKey{group: j.group}
+		}
+		return loadKey{j.group, session}
+	}
+	o.eachInFile(func(session api.SessionID, _ int) {
+		key := keyOf(session)
+		if _, ok := p.loading[key]; !ok {
+			p.loading[key] = nil
+			p.loaders.Go(func() { p.runLoader(key) })
+		}
+	})
+	if len(p.loading) == 0 || j.dispatcher == nil {
+		return
+	}
+	parts := map[loadKey]*Output{}
+	o.split(func(session api.SessionID) *Output {
+		key := keyOf(session)
+		if _, ok := p.loading[key]; ok && parts[key] == nil {
+			parts[key] = outputs.Get().(*Output)
+		}
+		return parts[key]
+	})
+	for key, part := range parts {
+		moved := *j
+		moved.output, moved.bytes = part, 0
+		for i := range part.Deliveries {
+			moved.bytes += int64(part.Deliveries[i].ref.InMemory())
+		}
+		j.bytes -= moved.bytes
+		p.loading[key] = append(p.loading[key], moved)
+	}
+}
+
+// eachInFile visits the records that are in files.
+func (o *Output) eachInFile(visit func(session api.SessionID, bytes int)) {
+	for i := range o.Deliveries {
+		if d := &o.Deliveries[i]; d.ref.InFile() {
+			visit(d.Session, d.ref.Len())
+		}
+	}
+	for i := range o.Answers {
+		if a := &o.Answers[i]; a.ref.InFile() {
+			visit(a.Session, a.ref.Len())
+		}
+	}
+}
+
+// split moves the output of each session to the Output that partOf returns for it, unless that is nil.
+func (o *Output) split(partOf func(api.SessionID) *Output) {
+	kept := o.Results[:0]
+	for i, r := range o.Results {
+		if part := partOf(o.sessions[i]); part != nil {
+			part.Results = append(part.Results, r)
+		} else {
+			kept = append(kept, r)
+		}
+	}
+	clear(o.Results[len(kept):])
+	o.Results, o.sessions = kept, o.sessions[:0]
+	o.Deliveries = slices.DeleteFunc(o.Deliveries, func(d Delivery) bool {
+		part := partOf(d.Session)
+		if part != nil {
+			part.Deliveries = append(part.Deliveries, d)
+		}
+		return part != nil
+	})
+	o.Closed = slices.DeleteFunc(o.Closed, func(x transport.PeerClosed) bool {
+		part := partOf(x.Session)
+		if part != nil {
+			part.Closed = append(part.Closed, x)
+		}
+		return part != nil
+	})
+	o.Answers = slices.DeleteFunc(o.Answers, func(a Answer) bool {
+		part := partOf(a.Session)
+		if part != nil {
+			part.Answers = append(part.Answers, a)
+		}
+		return part != nil
+	})
+}
+
+func (p *peer) runLoader(key loadKey) {
+	for jobs := p.takeLoading(key); len(jobs) > 0; jobs = p.takeLoading(key) {
+		for i := range jobs {
+			if p.sendLoaded(&jobs[i]) != nil {
+				return // the link is down; the key stays, so that no later output is sent
+			}
+			p.finish(&jobs[i])
+		}
+	}
+}
+
+// takeLoading returns the next jobs of a loader. If there are none, the link's goroutine takes over again.
+func (p *peer) takeLoading(key loadKey) []relayJob {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	jobs := p.loading[key]
+	if p.loading[key] = nil; len(jobs) == 0 {
+		delete(p.loading, key)
+	}
+	return jobs
+}
+
+// sendLoaded is like send, but first waits for the memory of the records that one frame can have.
+func (p *peer) sendLoaded(j *relayJob) error {
+	all, frame := 0, relayFrameBytes
+	j.output.eachInFile(func(_ api.SessionID, bytes int) { all, frame = all+bytes, max(frame, bytes) })
+	if all > 0 {
+		a := p.node.o.Reads.Open(nil)
+		defer a.Close()
+		if !a.Wait(p.ctx.Done(), 2*min(all, frame)) { // loaded and encoded
+			return transport.ErrClosed
+		}
+	}
+	return p.send(j)
+}
+
+// read calls the function that loads a record. The loaders take turns for each record in a file, so that a single
+// message does not wait for another session's backlog. It returns false if the link has ended.
+func (p *peer) read(ref body.Ref, from *Dispatcher, load func(*Dispatcher) bool) bool {
+	if !ref.InFile() {
+		return load(from)
+	}
+	p.reads <- struct{}{}
+	defer func() { <-p.reads }()
+	return p.ctx.Err() == nil && load(from)
+}
