@@ -44,6 +44,9 @@ func exchangeRightsRows() []rightsRow {
 		row(transport.OpUnbind, "manage:to", func(h header) payload {
 			return transport.Unbind{OpHeader: h, Binding: api.Binding{Source: "foreign", Destination: "to"}}
 		}),
+		row(transport.OpQuery, "", func(header) payload { // without the rights to bind, the list is empty
+			return transport.Query{Kind: transport.QueryBound, Name: "t", Body: transport.Marshal(&bound)}
+		}),
 		query("", transport.QueryExchanges, ""), query("any:t", transport.QueryExchange, "t"), query("any:t", transport.QueryBindings, "t"),
 		query("any:to", transport.QueryBindingsToQueue, "to"), query("any:t", transport.QueryBindingsToExchange, "t"),
 	}
@@ -102,5 +105,45 @@ func TestAUserSeesOnlyBindingsWithARightOnBothEnds(t *testing.T) {
 			more = list.More
 		}
 		require.Len(t, keys, each)
+	})
+}
+
+func TestALaggingNodeAnswersNoDeclarationWithARevokedRight(t *testing.T) {
+	b := api.Binding{Source: "amq.direct", Destination: "q"}
+	for _, q := range []transport.Query{
+		{Kind: transport.QueryLabels, Name: "q", WithQueue: true}, {Kind: transport.QueryExchange, Name: b.Source},
+		{Kind: transport.QueryBound, Name: b.Source, Body: transport.Marshal(&b)},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, replica := newSecured(t, userWith("admin")), newFakeGroup(t)
+			s.applyUsers(replica)
+			s.g.raise(command.VersionBound)
+			replica.raise(command.VersionBound)
+			node, link := s.follower(replica)
+			link()
+			c := s.attach(node, "u", 2)
+			c.create("q")
+			c.ok(transport.OpBind, transport.Bind{OpHeader: c.header(), Binding: b})
+			c.ok(transport.OpQuery, q)
+			s.users.Remove("u")
+			s.applyUsers(s.g)
+			c.send(transport.OpQuery, q)
+			answer := c.next("an answer", func(f transport.Frame) bool { return f.Op == transport.OpError || f.Op == transport.OpQueryReply })
+			require.Equal(t, transport.OpError, answer.Op, q.Kind)
+		})
+	}
+}
+
+func TestTheQueueBesideItsLabelsHidesOtherNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith("consume:mine"))
+		s.g.raise(command.VersionDoors)
+		s.root.create("mine")
+		s.root.create("secret")
+		change := api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "secret"}}
+		s.root.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: s.root.header(), Queue: "mine", Change: change})
+		var list transport.LabelList
+		s.attach(s.b, "u", 2).ask(transport.Query{Kind: transport.QueryLabels, Name: "mine", WithQueue: true}, &list)
+		require.Equal(t, hiddenName, list.Queue.DeadLetterTarget)
 	})
 }

@@ -22,6 +22,7 @@ type intake struct {
 
 	handles map[uint32]*handle
 	rate    *publishRate
+	pairs   pairs
 	settles []api.SettleItem // reused for decoding
 
 	// The current operation. Its decoder completes these fields.
@@ -112,6 +113,7 @@ func (in *intake) submit(o *operation, x command.Command) (transport.Result, boo
 	if o.audit == always {
 		in.request.Event = new(o.describe(x))
 	}
+	in.request.Followed = in.c.door == DoorAMQP && in.pairs.begins(&in.request, x)
 	return in.shard.dispatcher.Submit(&in.request, x)
 }
 

@@ -58,6 +58,8 @@ func serveQuery(c *conn, f transport.Frame) error {
 			}
 			defer c.memory.outgoing(n).Give(n)
 		}
+		early := c.readEarly(ctx, q)
+		defer early.stop()
 		x := c.b.queries.prepare(ctx, q, c.principal.User == access.AdminUser)
 		r, err := c.currentRights(ctx)
 		if err != nil {
@@ -78,6 +80,8 @@ func serveQuery(c *conn, f transport.Frame) error {
 			reply, err = readExtras(r), x.notCompared[route.Main]
 		case q.Kind == transport.QueryBrowse && c.b.queries.mustWithhold(r, &x):
 			err = transport.Errorf(api.CodeNoLeader, "node %s has reached no leader for %v, so it shows contents of messages only to the user admin", c.b.o.Node, contentsLease)
+		case early.holdsFor(r, &x):
+			reply, err = early.wait()
 		case !c.routes && x.layout.Exists():
 			reply, err = queryAtHome(ctx, c, r, x)
 		default:
@@ -89,6 +93,53 @@ func serveQuery(c *conn, f transport.Frame) error {
 		}
 		return reply, err
 	})
+}
+
+// earlyRead is a read that runs while the node compares its rules with the leader, which saves a round trip. Its
+// reply is used only if the comparison has changed nothing. nil means that there is none.
+type earlyRead struct {
+	rules  *access.Rules
+	shards []*shard
+	cancel context.CancelFunc
+
+	done  chan struct{} // closed when reply and err are set
+	reply transport.QueryReply
+	err   error
+}
+
+// readEarly starts the read of a declaration, if the rules that the node has now allow it.
+func (c *conn) readEarly(ctx context.Context, q transport.Query) *earlyRead {
+	if q.Stale || q.Kind != transport.QueryLabels && q.Kind != transport.QueryExchange && q.Kind != transport.QueryBound {
+		return nil
+	}
+	r, x := newRights(c.b.rules.applied.Load().Rules, c.principal.User), c.b.queries.route(q)
+	if r.checkQuery(&q) != "" {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	e := &earlyRead{rules: r.rules, shards: x.shards, cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(e.done)
+		e.reply, e.err = c.b.queries.visibleQuery(ctx, r, x)
+	}()
+	return e
+}
+
+// holdsFor reports whether the read has used the rules and the shard that the comparison has confirmed.
+func (e *earlyRead) holdsFor(r rights, x *routedQuery) bool {
+	return e != nil && e.rules == r.rules && slices.Equal(e.shards, x.shards) && len(x.notCompared) == 0
+}
+
+func (e *earlyRead) wait() (transport.QueryReply, error) {
+	<-e.done
+	return e.reply, e.err
+}
+
+func (e *earlyRead) stop() {
+	if e != nil {
+		e.cancel()
+		<-e.done
+	}
 }
 
 // respond answers a request in a new goroutine. The number of these goroutines is limited
@@ -186,7 +237,7 @@ var queryScopes = map[string]scope{
 	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName, transport.QueryLabels: ofName,
 	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,
 	transport.QueryConsumers: ofEither, transport.QueryDrops: ofEither,
-	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName,
+	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName, transport.QueryBound: ofName,
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
 	transport.QuerySchedules: ofEither, transport.QuerySchedule: ofName,
 	transport.QuerySchedulesNamed: ofAll, transport.QuerySchedulesLate: ofAll,

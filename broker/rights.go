@@ -188,6 +188,8 @@ func (r rights) checkQuery(q *transport.Query) string {
 			return ""
 		}
 		return r.need(q.Name, access.Any)
+	case transport.QueryBound:
+		return "" // see boundFor
 	case transport.QueryExplain:
 		return r.need(q.Name, access.Look)
 	case transport.QueryBrowse:

@@ -58,6 +58,9 @@ func (s *sender) complete(q *dispatch.Request, r *transport.Result) {
 		s.c.auditResult(q, r)
 	}
 	s.c.memory.answered(q.Cost)
+	if q.Kind == command.KindSettle {
+		s.c.intake.pairs.settling.Store(false)
+	}
 	r.Stream, r.Chains, r.Burst, r.Temporary = q.Stream, q.Chains, q.Burst, false
 }
 

@@ -41,6 +41,9 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	if isScheduleQuery(q.Kind) {
 		return visibleSchedules(ctx, qs, r, q)
 	}
+	if q.Kind == transport.QueryBound {
+		return boundFor(ctx, qs, r, q)
+	}
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)
 	}
@@ -66,6 +69,12 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		})
 	case transport.QueryQueue:
 		return editedReply(ctx, qs, &q, func(i *transport.QueueReply) { r.hideNames((*api.QueueInfo)(i)) })
+	case transport.QueryLabels:
+		return editedReply(ctx, qs, &q, func(l *transport.LabelList) {
+			if l.Queue != nil {
+				r.hideNames(l.Queue)
+			}
+		})
 	case transport.QueryExplain:
 		return editedReply(ctx, qs, &q, r.hideReasons)
 	case transport.QueryBrowse:

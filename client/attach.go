@@ -31,7 +31,12 @@ func (m *manager) openOrAttach(now time.Time) {
 		m.phase, s.user = phaseOpen, m.link.hello.Principal
 		open := transport.Open{Group: s.group, Session: s.id, Secret: s.secret, IdleExpiryMs: uint32(m.opts.sessionExpiry.Milliseconds())}
 		m.sendFrame(transport.OpOpen, m.control, 0, open.AppendTo)
-		return
+		if !m.opts.fixed || s.taken || s.epoch > 0 {
+			return
+		}
+		// A gateway has many short sessions, so the first Attach shares the entry of the Open. Only its
+		// answer counts. If it fails, the two separate steps find out why.
+		m.control = m.newStream()
 	}
 	m.phase = phaseAttach
 	if taking := s.resumed && !s.used && s.epoch == 0; !m.epochSet && !taking {
@@ -61,9 +66,9 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 	m.control = 0
 	s := m.session
 	taking := s.taken && !s.used && !opening
+	s.opened = s.opened || r.Code == api.CodeOK
 	switch {
-	case r.Code == api.CodeOK && opening:
-		s.opened = true
+	case r.Code == api.CodeOK && opening, !s.opened && !opening:
 		m.openOrAttach(now)
 	case r.Code == api.CodeOK && taking && !m.conn.owner.confirm(s.epoch),
 		r.Code == api.CodeInvalid && taking && s.epoch == 0: // opened, but never attached

@@ -24,6 +24,7 @@ type control struct {
 	done func(r *transport.Result, err *Error)
 	// describe adds details of the operation to the trace; may be nil.
 	describe func(*Answer)
+	queued   func()       // is called by operate when the operation is in the outbox; may be nil
 	sent     bool         // guarded by the outbox, as is decided
 	decided  bool         // the caller is about to get the outcome
 	attaches *Consumer    // set if the operation attaches a consumer; a new session sends its own
@@ -204,6 +205,9 @@ func (l *lane) operate(ctx context.Context, ctl *control, ended func(r *transpor
 			ended(nil, asError(err))
 		}
 		return transport.Result{}, err
+	}
+	if ctl.queued != nil {
+		ctl.queued()
 	}
 	select {
 	case a := <-answered:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"iter"
+	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -230,6 +231,32 @@ func (c *Conn) Bind(ctx context.Context, b Binding) error {
 		return err
 	}
 	return c.change(ctx, transport.OpBind, op, b.Source, &m, &m.OpHeader)
+}
+
+// Rebind is like Bind, for a binding that probably exists. It asks the leader first, and waits for no log entry
+// if the user already owns the binding. Like Bind, it opens the session in the shard of the binding.
+func (c *Conn) Rebind(ctx context.Context, b Binding) error {
+	const op = "bind"
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	wanted := b.wire()
+	if err := checkBinding(ctx, c, op, &wanted); err != nil {
+		return err
+	}
+	if c.contact.Load().version >= versionBound {
+		// The session opens during the read, for the Bind or the publish that follows. Bind reports any error.
+		_ = c.laneOf(b.Source).do(ctx, func(m *manager) {
+			if m.phase == phaseIdle {
+				m.openOrAttach(time.Now())
+			}
+		})
+		var list transport.BindingList
+		q := transport.Query{Kind: transport.QueryBound, Name: b.Source, Body: transport.Marshal(&wanted)}
+		if c.query(ctx, op, q, &list, nil) == nil && len(list.Bindings) > 0 {
+			return nil
+		}
+	}
+	return c.Bind(ctx, b)
 }
 
 // Unbind removes a binding. It returns nil also if the binding or one of its ends does not exist.

@@ -23,6 +23,9 @@ const versionPurgeIDs = 4
 // versionLarge is the first machine version with messages above 1 MiB.
 const versionLarge = 4
 
+// versionBound is the first machine version with the query "bound".
+const versionBound = 5
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

@@ -103,9 +103,17 @@ func (c *Conn) laneOfHandle(ctx context.Context, op string, group uint32) (*lane
 // that of a malformed handle or one of another cluster Is ErrInvalid. If no shard has answered, err is set
 // as well; it Is ErrUnknownOutcome if any item may have been applied.
 func (c *Conn) Settle(ctx context.Context, items ...Settlement) (errs []error, err error) {
+	return c.SettleAndNotify(ctx, func(int) {}, items...)
+}
+
+// SettleAndNotify is like Settle, and calls queued with the number of items that have just been queued for sending, or
+// have failed before that. A Take that begins afterwards is sent behind them. The numbers add up to len(items). Calls for
+// different shards may overlap.
+func (c *Conn) SettleAndNotify(ctx context.Context, queued func(items int), items ...Settlement) (errs []error, err error) {
 	errs = make([]error, len(items))
 	if len(items) > api.MaxItems {
 		err = errorf(api.CodeTooLarge, "settle", "", "%d items, at most %d", len(items), api.MaxItems)
+		queued(len(items))
 		return slices.Repeat([]error{err}, len(items)), err
 	}
 	var parts []shardSettles
@@ -113,11 +121,12 @@ func (c *Conn) Settle(ctx context.Context, items ...Settlement) (errs []error, e
 		s := &items[i]
 		if wrong := s.check(c); wrong != nil {
 			errs[i] = wrong
+			queued(1)
 			continue
 		}
 		k := slices.IndexFunc(parts, func(p shardSettles) bool { return p.group == s.group })
 		if k < 0 {
-			k, parts = len(parts), append(parts, shardSettles{group: s.group, indexes: make([]int, 0, len(items)-i)})
+			k, parts = len(parts), append(parts, shardSettles{group: s.group, queued: queued, indexes: make([]int, 0, len(items)-i)})
 		}
 		parts[k].indexes = append(parts[k].indexes, i)
 	}
@@ -139,12 +148,21 @@ func (c *Conn) Settle(ctx context.Context, items ...Settlement) (errs []error, e
 type shardSettles struct {
 	group   uint32
 	indexes []int
-	failure error // why the shard has not answered
+	failure error           // why the shard has not answered
+	queued  func(items int) // nil after its call
+}
+
+func (p *shardSettles) notify() {
+	if p.queued != nil {
+		p.queued(len(p.indexes))
+		p.queued = nil
+	}
 }
 
 // run sends the items and puts their results into errs.
 func (p *shardSettles) run(ctx context.Context, c *Conn, items []Settlement, errs []error) {
 	r, node, err := p.send(ctx, c, items)
+	p.notify()
 	if err != nil && err.Code != api.CodeLeaseLost && (r.Index == 0 || err.Code != api.CodeDenied) {
 		p.failure = err
 	}
@@ -173,6 +191,7 @@ func (p *shardSettles) send(ctx context.Context, c *Conn, items []Settlement) (r
 	err := repeatWhile(ctx, c.opts.repeats, func() (err error) {
 		ctl := settleControl(list)
 		ctl.callerRetries = true // otherwise a refusal would hold up the whole session
+		ctl.queued = p.notify
 		r, err = l.operate(ctx, ctl, nil)
 		return err
 	})

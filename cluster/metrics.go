@@ -18,6 +18,7 @@ type Metrics struct {
 	applySecs   *prometheus.HistogramVec
 	logSecs     *prometheus.HistogramVec
 	proposals   *prometheus.CounterVec
+	verifies    *prometheus.CounterVec
 	snapshots   *prometheus.CounterVec
 	snapBytes   *prometheus.GaugeVec
 	snapSecs    *prometheus.HistogramVec
@@ -76,6 +77,7 @@ func NewMetrics() *Metrics {
 	m.applySecs = seconds("apply_seconds", "Time to apply one entry to the state.", 10e-6, "group")
 	m.logSecs = seconds("log_write_seconds", "Time to make entries durable in this node's log.", 100e-6, "group")
 	m.proposals = counter("proposals_total", "Entries proposed by this node, by outcome.", "group", "outcome")
+	m.verifies = counter("verified_reads_total", "Reads for which this node has confirmed with a majority that it still leads.", "group")
 	m.snapshots = counter("snapshots_total", "Snapshots taken.", "group")
 	m.snapBytes = gauge("snapshot_bytes", "Size of the last snapshot taken.", "group")
 	m.snapSecs = seconds("snapshot_seconds", "Time to write a snapshot.", 1e-3, "group")
@@ -133,6 +135,10 @@ func (m *Metrics) logWrite(group uint32, took time.Duration) {
 
 func (m *Metrics) proposed(group uint32, outcome string) {
 	m.proposals.WithLabelValues(label(group), outcome).Inc()
+}
+
+func (m *Metrics) verified(group uint32, reads int) {
+	m.verifies.WithLabelValues(label(group)).Add(float64(reads))
 }
 
 func (m *Metrics) installed(group uint32) { m.installs.WithLabelValues(label(group)).Inc() }

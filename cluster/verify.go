@@ -63,6 +63,9 @@ func (g *Group) verifyLoop() {
 			round = append(round, <-g.verifies)
 		}
 		err := g.verifyRound()
+		if err == nil {
+			g.opts.Metrics.verified(g.opts.ID, len(round))
+		}
 		for _, r := range round {
 			r.done <- err
 		}

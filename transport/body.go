@@ -295,6 +295,8 @@ type Query struct {
 
 	Body    []byte // BrowseQuery, TraceQuery, or empty
 	Partial bool   // a list of queues or topics may lack the shards that do not answer
+
+	WithQueue bool // for "labels": set LabelList.Queue
 }
 
 // Values of Query.Kind, with the type of the QueryReply's body.

@@ -16,6 +16,10 @@ const (
 	QueryBindings           = "bindings"             // BindingList: bindings whose source is the exchange Name
 	QueryBindingsToQueue    = "bindings-to-queue"    // BindingList: bindings whose destination is the queue Name
 	QueryBindingsToExchange = "bindings-to-exchange" // BindingList: bindings whose destination is the exchange Name
+
+	// QueryBound has a Binding as its Body, and the source as its Name. The BindingList has that binding only
+	// if a Bind of this user would succeed and change nothing. It is empty before machine version 5.
+	QueryBound = "bound"
 )
 
 // ExchangeCreate creates an exchange. If it exists, the result is CodeDuplicate, with CauseSettings if

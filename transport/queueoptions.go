@@ -38,6 +38,10 @@ func (q *QueueTouch) Decode(payload []byte) error { return Unmarshal(payload, q)
 // LabelList is the reply to the query "labels".
 type LabelList struct {
 	Labels []api.Label `body:"required"` // ordered by name
+
+	// Added later:
+
+	Queue *api.QueueInfo // if Query.WithQueue is set, and the nodes know that field
 }
 
 func (l LabelList) AppendTo(dst []byte) []byte   { return appendBody(dst, &l) }

@@ -39,6 +39,8 @@ const (
 	VersionExtras Version = 4
 	// VersionLarge is the first version with messages above api.MaxMessageBytes, and with Unread.Client.
 	VersionLarge Version = 4
+	// VersionBound is the first version in which every node answers the query "bound".
+	VersionBound Version = 5
 )
 
 // The rules that differ between versions follow, a method for each, so that the place

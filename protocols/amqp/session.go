@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -71,6 +72,7 @@ type brokerSession struct {
 	pipes   *pipes
 	declare *declare.Shared
 	basic   basic.Shared
+	holds   atomic.Bool // the end of the session may return messages or delete queues
 }
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
@@ -129,7 +131,7 @@ func reasonOf(err error) string {
 
 func (s *brokerSession) open(link *channel.Link) handler {
 	queues := declare.NewChannel(link, s.declare)
-	return classes{basic.NewChannel(link, &s.basic, queues), queues}
+	return classes{basic.NewChannel(link, &s.basic, queues), queues, &s.holds}
 }
 
 func (s *brokerSession) blockedBy(name string) api.Cause { return s.client.BlockedBy(name) }
@@ -138,6 +140,10 @@ func (s *brokerSession) relogin(p access.Principal) { s.pipes.relogin(p) }
 
 func (s *brokerSession) close(ctx context.Context) {
 	s.declare.Close(ctx)
+	if !s.holds.Load() {
+		_ = s.client.Close() // it ends the session too, but does not wait for the entry
+		return
+	}
 	_ = s.client.End(ctx) // a session that was not ended expires
 }
 
@@ -145,9 +151,18 @@ func (s *brokerSession) close(ctx context.Context) {
 type classes struct {
 	*basic.Channel
 	declare *declare.Channel
+	holds   *atomic.Bool // of the session
 }
 
 func (c classes) Handle(ctx context.Context, m frame.Method) error {
+	switch m := m.(type) {
+	case *frame.BasicConsume, *frame.BasicGet:
+		c.holds.Store(true)
+	case *frame.QueueDeclare:
+		if m.Exclusive {
+			c.holds.Store(true)
+		}
+	}
 	if isDeclaration(m.ID()) {
 		return c.declare.Handle(ctx, m)
 	}

@@ -15,6 +15,8 @@ const (
 	onlyBulk = 250 * time.Millisecond
 	// joinMax is how long after an entry the next one may wait for more commands.
 	joinMax = 5 * time.Millisecond
+	// FollowMax is how long a command may wait for the next one of its client.
+	FollowMax = 2 * time.Millisecond
 	// idleWake is the longest pause of a runner.
 	idleWake = time.Minute
 )
@@ -76,6 +78,10 @@ func (r *runner) dispatch() time.Duration {
 	d := r.d
 	for {
 		d.mu.Lock()
+		if wait := r.followWait(); wait > 0 {
+			d.mu.Unlock()
+			return wait
+		}
 		switch d.route {
 		case Leads:
 			b, wait := r.nextEntry()
@@ -97,6 +103,18 @@ func (r *runner) dispatch() time.Duration {
 			return idleWake
 		}
 	}
+}
+
+// followWait returns how long the only queued command waits for a second one. The caller holds d.mu.
+func (r *runner) followWait() time.Duration {
+	d := r.d
+	if d.aloneTill != 0 && d.queue.commands == 1 {
+		if left := d.aloneTill - d.node.o.Now(); left > 0 {
+			return time.Duration(left)
+		}
+	}
+	d.aloneTill = 0
+	return 0
 }
 
 // nextEntry returns the next batch to propose. A nil batch without a wait is an entry that

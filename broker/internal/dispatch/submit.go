@@ -36,6 +36,7 @@ type Request struct {
 	Items    uint32  // number of messages, settles or changed messages
 	Cost     int32   // bytes that the receiver counts for the request
 	Kind     command.Kind
+	Followed bool // the client is about to send another command, for which this one may wait up to FollowMax
 
 	// The other fields are only kept for the receiver.
 	Chains bool   // for the result
@@ -87,6 +88,9 @@ func (d *Dispatcher) Submit(q *Request, x command.Command) (transport.Result, bo
 			return r, false
 		}
 		if d.hasRoom(key, &o) {
+			if q.Followed && d.queue.commands == 0 {
+				d.aloneTill = d.node.o.Now() + int64(FollowMax)
+			}
 			d.queue.add(key, o, func(b []byte) []byte { return command.Append(b, x) })
 			d.mu.Unlock()
 			d.signal()

@@ -2,6 +2,7 @@ package basic
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -35,6 +36,7 @@ type Channel struct {
 	getter    *getter
 	tx        *transaction // nil before tx.select
 	settling  []unacked    // reused by each settle
+	getWaits  bool         // a settle other than the ack of a get may be unanswered
 }
 
 // NewChannel returns a channel without consumers, confirms or a transaction.
@@ -74,6 +76,8 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 		return c.settle(ctx, m.DeliveryTag, m.Multiple, refusal(m.Requeue))
 	case *frame.BasicReject:
 		return c.settle(ctx, m.DeliveryTag, false, refusal(m.Requeue))
+	case *frame.BasicGet:
+		return c.get(ctx, m)
 	}
 	if err := c.Flush(ctx); err != nil {
 		return err
@@ -85,8 +89,6 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 		return c.consumers.consume(ctx, m)
 	case *frame.BasicCancel:
 		return c.consumers.cancel(ctx, m)
-	case *frame.BasicGet:
-		return c.getter.get(ctx, m)
 	case *frame.BasicRecover:
 		return c.answer(c.recover(ctx, m.Requeue), &frame.BasicRecoverOk{})
 	case *frame.BasicRecoverAsync:
@@ -104,6 +106,19 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 		return c.answer(c.tx.rollback(), &frame.TxRollbackOk{})
 	}
 	return frame.Errorf(frame.CommandInvalid, "a client must not send %v", method.ID())
+}
+
+// get waits for the channel's publishes, and for the settles that can change which message is next.
+func (c *Channel) get(ctx context.Context, m *frame.BasicGet) error {
+	flush := c.publisher.flush
+	if c.getWaits || c.getter.grouped {
+		flush = c.Flush
+	}
+	if err := flush(ctx); err != nil {
+		return err
+	}
+	c.getWaits = false
+	return c.getter.get(ctx, m)
 }
 
 func (c *Channel) answer(err error, ok frame.Method) error {
@@ -129,6 +144,7 @@ func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how act
 
 // apply settles removed messages, after the channel's earlier publishes.
 func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
+	c.getWaits = c.getWaits || how != ack || slices.ContainsFunc(list, func(u unacked) bool { return u.consumer != nil })
 	lowerCredit(ctx, list)
 	c.settler.settleAfter(c.publisher.count, list, how)
 	c.deliverer.release(list)

@@ -18,7 +18,8 @@
 //
 // The client sorts its operations by kind, so this package restores the order of a channel. A settle
 // waits for the publishes before it, and is dropped if one of them fails: otherwise a job could be
-// acked without its successor. A method with an answer waits for both.
+// acked without its successor. A method with an answer waits for both. Only basic.get is sent behind
+// the acks of earlier gets without waiting for them, unless it has met a message group.
 //
 // # Goroutines
 //

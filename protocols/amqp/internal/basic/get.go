@@ -27,6 +27,27 @@ type getter struct {
 	queues    Queues
 	deliverer *deliverer
 	leases    *takenLeases
+	grouped   bool // a get has had a message of a message group
+}
+
+// take leases a message, behind the settles of earlier gets. It does not wait for their answers, so that an ack
+// and the next get share an entry.
+func (g *getter) take(ctx context.Context, queue string) (taken []client.Taken, _ error) {
+	once := func() (err error) {
+		taken, err = g.link.Client.Take(ctx, queue, client.TakeOptions{Lease: getLease, NoWatch: true})
+		return err
+	}
+	if err := g.leases.unsent.wait(ctx); err != nil {
+		return nil, err
+	}
+	settling := g.leases.unanswered.count.Load() > 0
+	err := channel.WhileDetached(ctx, once)
+	if err == nil && len(taken) == 0 && settling { // a busy shard may have put off an ack that frees the next message
+		if err = g.leases.unanswered.wait(ctx); err == nil {
+			err = channel.WhileDetached(ctx, once)
+		}
+	}
+	return taken, err
 }
 
 func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
@@ -37,11 +58,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 	if g.leases.count() >= maxGets {
 		return frame.Errorf(frame.PreconditionFailed, "this channel has %d unacked messages from basic.get, which is its limit", maxGets)
 	}
-	var taken []client.Taken
-	err = channel.WhileDetached(ctx, func() (err error) {
-		taken, err = g.link.Client.Take(ctx, from.native, client.TakeOptions{Lease: getLease, NoWatch: true})
-		return err
-	})
+	taken, err := g.take(ctx, from.native)
 	if err != nil {
 		return from.errorOf(g.link, err)
 	}
@@ -51,6 +68,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 	}
 	t := &taken[0]
 	g.leases.hold(t.Handle)
+	g.grouped = g.grouped || t.GroupKey != ""
 	from.quorum = t.Attempt > 1 && g.queues.IsQuorum(ctx, from.native)
 	c := from.contentOf(&t.Message, t.Attempt, t.Failures)
 	answer := frame.BasicGetOk{
@@ -64,6 +82,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 type takenLeases struct {
 	link       *channel.Link
 	unanswered *pending
+	unsent     *pending    // settlements that a take could still overtake
 	check      func(error) // gets the result of each settle
 
 	mu      sync.Mutex
@@ -126,6 +145,7 @@ func (l *takenLeases) settle(h client.Handle, how action) {
 func (l *takenLeases) queue(s client.Settlement) {
 	l.queued = append(l.queued, s)
 	l.unanswered.add(1)
+	l.unsent.add(1)
 	if !l.sending {
 		l.sending = true
 		go l.send()
@@ -136,7 +156,7 @@ func (l *takenLeases) send() {
 	ctx := context.WithoutCancel(l.link.Context) // a closing connection still settles; the end of its client ends the call
 	for list := l.next(); len(list) > 0; list = l.next() {
 		for part := range slices.Chunk(list, api.MaxItems) {
-			errs, _ := l.link.Client.Settle(ctx, part...)
+			errs, _ := l.link.Client.SettleAndNotify(ctx, l.unsent.done, part...)
 			for _, err := range errs {
 				l.check(err)
 			}

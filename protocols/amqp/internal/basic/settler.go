@@ -98,7 +98,7 @@ type waitingSettle struct {
 
 func newSettler(link *channel.Link) *settler {
 	s := &settler{link: link, requested: newPending(), automatic: newPending()}
-	s.taken = &takenLeases{link: link, unanswered: s.requested, check: s.check}
+	s.taken = &takenLeases{link: link, unanswered: s.requested, unsent: newPending(), check: s.check}
 	return s
 }
 

@@ -20,7 +20,10 @@ type request struct {
 }
 
 func (c *Channel) bind(ctx context.Context, r request) error {
-	return c.changeBinding(ctx, r, c.link.Client.Bind)
+	if c.lastIsOwn && r.kind == declaration.KindQueue && (r.destination == "" || r.destination == c.lastQueue) {
+		return c.changeBinding(ctx, r, c.link.Client.Bind)
+	}
+	return c.changeBinding(ctx, r, c.link.Client.Rebind)
 }
 
 func (c *Channel) unbind(ctx context.Context, r request) error {

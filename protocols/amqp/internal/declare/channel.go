@@ -22,6 +22,7 @@ type Channel struct {
 	link      *channel.Link
 	shared    *Shared
 	lastQueue string
+	lastIsOwn bool // lastQueue is new or exclusive, so each of its bindings needs a log entry
 }
 
 // NewChannel returns the server of a channel that was just opened.
