@@ -106,8 +106,35 @@ func (a httpAccess) pipe(p access.Principal, door broker.Door, remote string) (n
 		return nil, err
 	}
 	ours, theirs := transport.Pipe()
-	go b.ServeAs(theirs, p, door, remote) // it ends when either side closes
+	served := make(chan struct{})
+	go func() {
+		defer close(served)
+		b.ServeAs(theirs, p, door, remote) // it ends when either side closes
+	}()
+	if door == broker.DoorAMQP {
+		return awaitedPipe{ours, ours.(transport.FrameTaker), served}, nil
+	}
 	return ours, nil
+}
+
+// pipeCloseWait limits how long awaitedPipe.Close waits.
+const pipeCloseWait = time.Second
+
+// awaitedPipe is a pipe whose Close waits until the broker no longer counts the connection. So a client that
+// closes and connects again at once stays within its limit of connections.
+type awaitedPipe struct {
+	net.Conn
+	transport.FrameTaker
+	served <-chan struct{}
+}
+
+func (p awaitedPipe) Close() error {
+	err := p.Conn.Close()
+	select {
+	case <-p.served:
+	case <-time.After(pipeCloseWait):
+	}
+	return err
 }
 
 // asRefusal adds the HTTP status to a login that the broker has denied.

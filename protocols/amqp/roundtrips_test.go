@@ -314,3 +314,16 @@ func TestBindingAgainKeepsTheRulesOfABind(t *testing.T) {
 	require.NoError(t, bind(ch, "q"))
 	require.Equal(t, []string{"app"}, owners())
 }
+
+func TestAClosedConnectionNoLongerCountsForItsUser(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	n := amqptest.StartSecure(t)
+	m := &meter{t: t, node: n, token: n.AddUser(&access.User{Name: "root", Admin: true, Connections: 1}), name: "q"}
+	for range 100 {
+		conn := m.connect()
+		m.publish()
+		m.must(conn.Close())
+	}
+}
