@@ -22,12 +22,12 @@ import (
 func TestClosingLeaderEndsTheTransferOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layer := raftio.NewStreamLayer("b-00000002@b:1", nil)
-		b := raftio.NewTransport(layer, nil, testLogger())
+		b := raftio.NewTransport(layer, nil, GroupOptions{}.readAhead, testLogger())
 		a := raftio.NewTransport(raftio.NewStreamLayer("a-00000001@a:1", func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			layer.Deliver(far)
 			return near, nil
-		}), nil, testLogger())
+		}), nil, GroupOptions{}.readAhead, testLogger())
 		defer func() {
 			if err := b.Close(); err != nil {
 				t.Error(err)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -228,6 +229,16 @@ func (o GroupOptions) Validate() error {
 	m.When(o.TrailingBytes < 0, "TrailingBytes %d is negative", o.TrailingBytes)
 	m.When(o.BodyBytes < 0, "BodyBytes %d is negative", o.BodyBytes)
 	return m.Err()
+}
+
+// readAhead returns the bytes of unanswered entries at which a follower stops reading. A leader with the
+// same memory has about as much in flight. The defaults need not be filled in.
+func (o GroupOptions) readAhead() int64 {
+	alone := cmp.Or(o.BodyBytes, defaultBodyBytes) / 8
+	if o.Budget == nil {
+		return alone
+	}
+	return o.Budget.Buffer(alone, o.Budget.Replicas())
 }
 
 type unknownDirectory struct{}

@@ -93,7 +93,7 @@ func (r *replica) groupOptions(group uint32, serverID string) GroupOptions {
 	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
 	o.Stores, o.Directory, o.Peers = r.stores.Stores, serverDirectory{n.peers}, n.peers
 	o.Logger, o.Metrics, o.WallSkew, o.Uptime = n.log, n.opts.Metrics, n.opts.WallSkew, n.opts.Uptime
-	o.Transport = raftio.NewTransport(r.layer, o.Directory.PeerAddr, o.Logger)
+	o.Transport = raftio.NewTransport(r.layer, o.Directory.PeerAddr, o.readAhead, o.Logger)
 	if n.opts.Tracer != nil {
 		o.Tracer = n.opts.Tracer(group)
 	}

@@ -11,6 +11,7 @@
 //	address.go       the addresses of servers, and how one is changed
 //	silent.go        servers that do not answer heartbeats
 //	entrystream.go   entries for a follower that keeps up, without copies
+//	inbox.go         a follower writes all waiting requests with one fsync
 //	transfer.go      the connection of a snapshot
 //	log.go           the layers of the log; logcache.go, timedlog.go
 //	leaderlog.go     the leader writes its log while the followers write theirs

@@ -2,6 +2,7 @@ package raftio
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -63,9 +64,8 @@ type streamAnswer struct {
 	Success bool
 }
 
-func writeStreamFrame(w io.Writer, payload []byte) error {
-	_, err := w.Write(transport.AppendFrame(make([]byte, 0, transport.HeaderSize+len(payload)), transport.Frame{Payload: payload}))
-	return err
+func streamFrame(payload []byte) []byte {
+	return transport.AppendFrame(make([]byte, 0, transport.HeaderSize+len(payload)), transport.Frame{Payload: payload})
 }
 
 func readStreamFrame[T any](r io.Reader) (body T, err error) {
@@ -88,7 +88,7 @@ func writeStreamRequest(w *bufio.Writer, req *raft.AppendEntriesRequest) error {
 		}
 		q.Entries = append(q.Entries, x)
 	}
-	if err := writeStreamFrame(w, transport.Marshal(&q)); err != nil {
+	if _, err := w.Write(streamFrame(transport.Marshal(&q))); err != nil {
 		return err
 	}
 	for _, e := range req.Entries {
@@ -128,15 +128,16 @@ func readStreamRequest(r io.Reader) (*raft.AppendEntriesRequest, error) {
 // streamingTransport is raft's network transport with entry streams as its pipelines.
 type streamingTransport struct {
 	*raft.NetworkTransport
-	layer   raft.StreamLayer
-	rpcs    chan raft.RPC
-	closed  chan struct{}
-	once    sync.Once
-	running sync.WaitGroup
+	layer     raft.StreamLayer
+	readAhead func() int64
+	rpcs      chan raft.RPC
+	closed    chan struct{}
+	once      sync.Once
+	running   sync.WaitGroup
 }
 
-func newStreamingTransport(c raft.NetworkTransportConfig) *streamingTransport {
-	t := &streamingTransport{layer: c.Stream, rpcs: make(chan raft.RPC), closed: make(chan struct{})}
+func newStreamingTransport(c raft.NetworkTransportConfig, readAhead func() int64) *streamingTransport {
+	t := &streamingTransport{layer: c.Stream, readAhead: readAhead, rpcs: make(chan raft.RPC), closed: make(chan struct{})}
 	c.Stream = streamAcceptor{c.Stream, t}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&c)
 	t.running.Go(func() {
@@ -169,14 +170,15 @@ func (t *streamingTransport) Close() error {
 	return t.NetworkTransport.Close()
 }
 
-// serve is the follower's side of an entry stream.
+// serve is the follower's side of an entry stream. It answers each request, in order.
 func (t *streamingTransport) serve(conn net.Conn) error {
 	if _, err := conn.Write([]byte{entryStreamByte}); err != nil {
 		return err
 	}
-	in, answers := bufio.NewReaderSize(conn, streamBuffer), make(chan raft.RPCResponse, 1)
+	in, answers := openInbox(conn, t.readAhead), make(chan raft.RPCResponse, 1)
+	defer in.close()
 	for {
-		req, err := readStreamRequest(in)
+		req, merged, err := in.take()
 		if err != nil {
 			return err
 		}
@@ -190,7 +192,7 @@ func (t *streamingTransport) serve(conn net.Conn) error {
 		case <-t.closed:
 			return io.EOF
 		}
-		if err := writeStreamFrame(conn, transport.Marshal(&answer)); err != nil {
+		if _, err := conn.Write(bytes.Repeat(streamFrame(transport.Marshal(&answer)), merged)); err != nil {
 			return err
 		}
 	}

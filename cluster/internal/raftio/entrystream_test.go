@@ -59,7 +59,7 @@ func TestFollowerOfTheFirstReleaseGetsRaftsPipeline(t *testing.T) {
 			near, far := net.Pipe()
 			layer.Deliver(far)
 			return near, nil
-		}), nil, testkit.Logger())
+		}), nil, testReadAhead, testkit.Logger())
 		defer a.Close()
 		p, err := a.AppendEntriesPipeline("b", old.LocalAddr())
 		require.NoError(t, err)

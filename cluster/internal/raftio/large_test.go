@@ -118,13 +118,13 @@ func (c slowConn) Read(p []byte) (int, error) {
 func TestFollowerCatchesUpWithLargeEntriesOnASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layer := NewStreamLayer("b@b:1", nil)
-		b := NewTransport(layer, nil, testkit.Logger())
+		b := NewTransport(layer, nil, testReadAhead, testkit.Logger())
 		defer b.Close()
 		a := NewTransport(NewStreamLayer("a@a:1", func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			layer.Deliver(slowConn{far})
 			return near, nil
-		}), nil, testkit.Logger())
+		}), nil, testReadAhead, testkit.Logger())
 		defer a.Close()
 		var got []*raft.Log
 		go func() {

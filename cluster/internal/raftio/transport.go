@@ -44,8 +44,8 @@ type Transport struct {
 
 // NewTransport returns the transport of one group over the connections of a layer. peerAddr
 // returns the current address of a server, or "" if the one in raft's configuration is to be used.
-// It may be nil.
-func NewTransport(layer raft.StreamLayer, peerAddr func(serverID string) string, logger *slog.Logger) *Transport {
+// It may be nil. readAhead returns the bytes of unanswered entries at which a follower stops reading.
+func NewTransport(layer raft.StreamLayer, peerAddr func(serverID string) string, readAhead func() int64, logger *slog.Logger) *Transport {
 	c := raft.NetworkTransportConfig{
 		Stream:          layer,
 		MaxPool:         raftPoolMax,
@@ -53,7 +53,7 @@ func NewTransport(layer raft.StreamLayer, peerAddr func(serverID string) string,
 		Timeout:         IOTimeout,
 		Logger:          hclogger.New(logger, "raft-net"),
 	}
-	return &Transport{Closable: &networkTransport{newStreamingTransport(c), newSnapshotSender(layer, c)}, peerAddr: peerAddr}
+	return &Transport{Closable: &networkTransport{newStreamingTransport(c, readAhead), newSnapshotSender(layer, c)}, peerAddr: peerAddr}
 }
 
 // Wrap returns a Transport that uses inner, or inner itself if it is one.

@@ -37,7 +37,7 @@ func layers(t *testing.T) (a, b *Transport, stop func()) {
 				layer.Deliver(c)
 			}
 		}()
-		trans := NewTransport(layer, nil, testkit.Logger())
+		trans := NewTransport(layer, nil, testReadAhead, testkit.Logger())
 		return trans, func() {
 			l.Close()
 			<-accepting
