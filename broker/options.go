@@ -80,7 +80,7 @@ type Options struct {
 	QueriesMax     int           // concurrent reads of one connection; 16
 
 	EntryBytes        int   // size of a full entry; one with few messages may have up to four times as much; 256 KiB
-	EntriesInFlight   int   // concurrent proposals of a group; 2
+	EntriesInFlight   int   // concurrent proposals of a group; more while round trips or fsyncs are the limit; 2
 	SubmitQueueBytes  int   // waiting commands of a group; at the limit the readers wait; 8 MiB
 	SessionQueueBytes int   // waiting commands of a session; at the limit its reader waits; 512 KiB
 	ForwardBytes      int   // unanswered commands sent to a group's leader; 8 MiB

@@ -39,6 +39,10 @@ func (g *Group) Propose(commands []byte, count int) func() (fsm.Applied, error) 
 	return g.append(l, g.clocks.Stamp(time.Now()), commands, count)
 }
 
+// WriteTime returns how long the last write of proposed entries took on this node's disk. A leader
+// without followers does not measure it, because its entries share no fsync.
+func (g *Group) WriteTime() time.Duration { return g.entries.WriteTime() }
+
 func (g *Group) refused(err *transport.Error) func() (fsm.Applied, error) {
 	g.opts.Metrics.proposed(g.opts.ID, err.Code.String())
 	return func() (fsm.Applied, error) { return fsm.Applied{}, err }

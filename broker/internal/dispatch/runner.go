@@ -34,6 +34,7 @@ type proposal struct {
 	batch *batch // nil: the entry only advances the clocks
 	wait  func() (fsm.Applied, error)
 	since int64
+	alone bool // no other entry was in flight
 }
 
 // inFlight counts the entries that are proposed and not decided.
@@ -41,15 +42,20 @@ type inFlight struct {
 	all       int
 	large     int // those with more than smallBytes
 	oversized int
+	bytes     int
 }
 
 // add adds n to the counts for the entry of a batch, which may be nil.
 func (f *inFlight) add(b *batch, n int) {
 	f.all += n
-	if b != nil && b.large() {
+	if b == nil {
+		return
+	}
+	f.bytes += n * len(b.commands)
+	if b.large() {
 		f.large += n
 	}
-	if b != nil && b.oversized() {
+	if b.oversized() {
 		f.oversized += n
 	}
 }
@@ -85,11 +91,12 @@ func (r *runner) dispatch() time.Duration {
 		switch d.route {
 		case Leads:
 			b, wait := r.nextEntry()
+			alone := d.inFlight.all == 1
 			d.mu.Unlock()
 			if wait > 0 {
 				return wait
 			}
-			r.propose(b)
+			r.propose(b, alone)
 		case Forwards:
 			b, first, wait := r.nextSubmit()
 			leader := d.info.Leader
@@ -124,6 +131,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 	now := d.node.o.Now()
 	take := func() *batch { return r.take(r.entryBytes(now), d.inFlight.oversized > 0) }
 	switch full := d.node.o.EntriesInFlight; {
+	case r.fitsWindow(now):
 	case d.inFlight.large >= full && d.inFlight.all == d.inFlight.large:
 		take = d.queue.takeSmall // a small entry need not wait for large ones
 	case d.inFlight.large >= full, d.inFlight.all > full, d.inFlight.all == full && d.inFlight.large == 0:
@@ -157,6 +165,13 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 	d.gathering.proposed(0, 0, false)
 	d.clock.lastEntry = now
 	return nil, 0
+}
+
+// fitsWindow reports whether the next entry may be in flight beyond EntriesInFlight.
+func (r *runner) fitsWindow(now int64) bool {
+	d := r.d
+	return d.inFlight.bytes < d.window.bytes && d.inFlight.all < windowEntries && r.enoughQueued() &&
+		d.inFlight.bytes+min(d.queue.bytes, r.entryBytes(now)) <= d.node.windowMax()
 }
 
 // joinWait returns how long few commands wait for the entry in flight, so that they share the next
@@ -202,9 +217,9 @@ func (r *runner) entryBytes(now int64) int {
 	return d.node.o.EntryBytes * 3 / 2 // a full batch of a client fits beside the acks of others
 }
 
-func (r *runner) propose(b *batch) {
+func (r *runner) propose(b *batch, alone bool) {
 	d := r.d
-	p := proposal{batch: b, since: d.node.o.Now()}
+	p := proposal{batch: b, since: d.node.o.Now(), alone: alone}
 	if b == nil {
 		p.wait = d.group.Propose(nil, 0)
 	} else {

@@ -3,6 +3,8 @@ package raftio
 import (
 	"math"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -26,6 +28,7 @@ type leaderLog struct {
 	addChecksum func(*raft.Log)        // so that followers get the checksum which the store would add
 	onFailure   func(error)            // called once, after a write in the background has failed
 	writer      sync.WaitGroup
+	lastWrite   atomic.Int64 // duration of the writer's last write
 
 	mu        sync.Mutex
 	changed   sync.Cond
@@ -85,7 +88,9 @@ func (l *leaderLog) writeLater(entries []*raft.Log) bool {
 // write writes entries until none is left. Those that arrive during a write share the next one.
 func (l *leaderLog) write() {
 	for next := l.written(0, nil); len(next) > 0; {
+		began := time.Now()
 		err := l.LogStore.StoreLogs(next)
+		l.lastWrite.Store(int64(time.Since(began)))
 		if next = l.written(len(next), err); err != nil {
 			l.onFailure(err)
 			return

@@ -80,6 +80,9 @@ func (l *Log) Guard(t Closable) raft.Transport {
 // raft gets a request of another server (leaderLog).
 func (l *Log) Flush() error { return l.leader.flush() }
 
+// WriteTime returns the duration of the last write that this server made as a leader with followers.
+func (l *Log) WriteTime() time.Duration { return time.Duration(l.leader.lastWrite.Load()) }
+
 // Wait returns when no write is under way. Call it after raft has stopped.
 func (l *Log) Wait() { l.leader.writer.Wait() }
 

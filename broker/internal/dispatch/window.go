@@ -1,0 +1,48 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+)
+
+const (
+	// windowEntries limits the entries of a window. Raft's pipeline and the leader's log take 16 without blocking.
+	windowEntries = 12
+	// versionWindow is the first machine version at which all followers write waiting entries with one
+	// fsync. At an older follower, each further entry in flight would delay the later ones by an fsync.
+	versionWindow command.Version = 5
+)
+
+// window is the number of bytes up to which a leader has more than EntriesInFlight entries in flight.
+// While round trips and fsyncs are the limit, more entries take no longer. Once the CPU or a bandwidth
+// is the limit, they only form a queue in which small clients wait too. So the window follows the commit
+// time, like delay-based congestion control. The dispatcher's mutex guards it.
+type window struct {
+	bytes int
+	base  time.Duration // commit time without load; 0: unknown
+}
+
+// done adjusts the window, up to limit, after an entry is applied. write is the duration of a log write.
+func (w *window) done(p proposal, took, write time.Duration, limit int) {
+	large := p.batch != nil && p.batch.large()
+	switch {
+	case w.base == 0 || took < w.base:
+		w.base = took
+	case p.alone && !large: // any other entry may be slow because of the window itself
+		w.base = min(took, 2*w.base)
+	}
+	if !large {
+		return
+	}
+	// Even without a window, an entry may wait for the writes of two others. The other margin is for TCP,
+	// which paces a burst, and raises its rate only while it has data waiting.
+	if step := len(p.batch.commands) / 2; took >= w.base+w.base/2+2*min(write, w.base) {
+		w.bytes = max(0, w.bytes-step)
+	} else if w.bytes < limit {
+		w.bytes = min(limit, w.bytes+step)
+	}
+}
+
+// windowMax returns the limit of a group's window. It follows the node's memory and its number of groups.
+func (n *Node) windowMax() int { return n.part(n.o.SubmitQueueBytes) / 2 }
