@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -9,6 +10,8 @@ import (
 const (
 	// windowEntries limits the entries of a window. Raft's pipeline and the leader's log take 16 without blocking.
 	windowEntries = 12
+	// windowStrict is how long after a small publish the window may add no latency.
+	windowStrict = 2 * time.Second
 	// versionWindow is the first machine version at which all followers write waiting entries with one
 	// fsync. At an older follower, each further entry in flight would delay the later ones by an fsync.
 	versionWindow command.Version = 5
@@ -19,8 +22,9 @@ const (
 // is the limit, they only form a queue in which small clients wait too. So the window follows the commit
 // time, like delay-based congestion control. The dispatcher's mutex guards it.
 type window struct {
-	bytes int
-	base  time.Duration // commit time without load; 0: unknown
+	bytes      int
+	strictTill int64         // time until which a small publisher counts as active
+	base       time.Duration // commit time without load; 0: unknown
 }
 
 // done adjusts the window, up to limit, after an entry is applied. write is the duration of a log write.
@@ -32,16 +36,26 @@ func (w *window) done(p proposal, took, write time.Duration, limit int) {
 	case p.alone && !large: // any other entry may be slow because of the window itself
 		w.base = min(took, 2*w.base)
 	}
+	if p.batch != nil && slices.ContainsFunc(p.batch.ops, isSmallPublish) {
+		w.strictTill = p.since + int64(windowStrict)
+	}
 	if !large {
 		return
 	}
-	// Even without a window, an entry may wait for the writes of two others. The other margin is for TCP,
-	// which paces a burst, and raises its rate only while it has data waiting.
-	if step := len(p.batch.commands) / 2; took >= w.base+w.base/2+2*min(write, w.base) {
+	// Even without a window, an entry waits for the writes of one or two others.
+	allowed := w.base + max(w.base/20, min(write, w.base)*5/4)
+	if p.since >= w.strictTill {
+		allowed += w.base // TCP paces a burst, and raises its rate only while it has data waiting
+	}
+	if step := len(p.batch.commands) / 2; took >= allowed {
 		w.bytes = max(0, w.bytes-step)
 	} else if w.bytes < limit {
 		w.bytes = min(limit, w.bytes+step)
 	}
+}
+
+func isSmallPublish(o op) bool {
+	return (o.Kind == command.KindPublish || o.Kind == command.KindRoute) && !o.bulk && o.bytes <= smallBytes
 }
 
 // windowMax returns the limit of a group's window. It follows the node's memory and its number of groups.

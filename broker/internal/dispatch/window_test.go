@@ -117,4 +117,11 @@ func TestWindowFollowsTheCommitTime(t *testing.T) {
 	run(idle, 10*ms, 10*ms)
 	require.Equal(t, limit, run(bulk, 20*ms, 10*ms), "every fsync has become slow")
 	require.Zero(t, run(bulk, 50*ms, 10*ms), "the CPU is the limit")
+
+	require.Equal(t, limit, run(bulk, 30*ms, 10*ms), "only bulk publishers wait longer")
+	small := proposal{batch: &batch{ops: []op{{Request: Request{Kind: command.KindPublish}, bytes: 100}}}}
+	run(small, 30*ms, 10*ms)
+	require.Zero(t, run(bulk, 30*ms, 10*ms), "a small publisher would wait longer")
+	bulk.since += int64(windowStrict)
+	require.Equal(t, limit, run(bulk, 30*ms, 10*ms), "it has stopped")
 }
