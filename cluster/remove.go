@@ -240,11 +240,8 @@ func openRemovals(stable raft.StableStore) (*removals, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the removed servers: %w", err)
 	}
-	if len(raw) == 0 {
-		return x, nil
-	}
-	if err := json.Unmarshal(raw, &x.record); err != nil {
-		return nil, fmt.Errorf("read the removed servers: %w", err)
+	if json.Unmarshal(raw, &x.record) != nil {
+		x.record = removalRecord{} // missing or damaged; removedServers also asks the other nodes
 	}
 	return x, nil
 }

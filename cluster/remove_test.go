@@ -151,6 +151,20 @@ func TestAdviceOfARefusedRemovalWorks(t *testing.T) {
 	})
 }
 
+func TestAFlippedBitInTheRemovalsStopsNoStart(t *testing.T) {
+	const record = `{"servers":["a-1"],"removed":[{"server_id":"b-1","at_ms":1}]}`
+	for bit := range 8 * len(record) {
+		raw, stable := []byte(record), raft.NewInmemStore()
+		raw[bit/8] ^= 1 << (bit % 8)
+		if err := stable.Set(removalsKey, raw); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := openRemovals(stable); err != nil {
+			t.Fatalf("%q: %v", raw, err)
+		}
+	}
+}
+
 func TestRemovalsAreFollowedAndBounded(t *testing.T) {
 	stable := raft.NewInmemStore()
 	x, err := openRemovals(stable)
