@@ -138,6 +138,10 @@ func (p *peer) takeLoading(key loadKey) []relayJob {
 func (p *peer) sendLoaded(j *relayJob) error {
 	all, frame := 0, relayFrameBytes
 	j.output.eachInFile(func(_ api.SessionID, bytes int) { all, frame = all+bytes, max(frame, bytes) })
+	if all > turnBytes { // so that a slow link leaves memory for the other links
+		p.largeLoads <- struct{}{}
+		defer func() { <-p.largeLoads }()
+	}
 	if all > 0 {
 		a := p.node.o.Reads.Open(nil)
 		defer a.Close()

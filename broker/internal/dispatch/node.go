@@ -143,8 +143,9 @@ type peer struct {
 
 	waiting atomic.Int64 // bytes of the jobs that are not sent yet
 
-	loaders sync.WaitGroup // one for each key of loading
-	reads   chan struct{}  // has one element for each read of a file
+	loaders    sync.WaitGroup // one for each key of loading
+	reads      chan struct{}  // has one element for each read of a file
+	largeLoads chan struct{}  // has one element for each loader that reserves much memory
 
 	mu       sync.Mutex
 	queue    []relayJob             // limited by the credit of the consumers there and by the commands that the node may forward
@@ -166,7 +167,8 @@ func (n *Node) PeerUp(node string) {
 	p := &peer{
 		node: n, name: node, ctx: ctx, cancel: cancel, done: make(chan struct{}),
 		wake: make(chan struct{}, 1), grouping: newGrouping(nil), unserved: map[uint32]uint64{},
-		reads: make(chan struct{}, linkReadsMax), loading: map[loadKey][]relayJob{}, applied: map[uint32]uint64{},
+		reads: make(chan struct{}, linkReadsMax), largeLoads: make(chan struct{}, linkReadsMax),
+		loading: map[loadKey][]relayJob{}, applied: map[uint32]uint64{},
 	}
 	n.mu.Lock()
 	if n.ctx.Err() != nil {
