@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -60,6 +61,10 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	if problem, remedy := n.nearLimits.warning(); problem != "" {
 		add(health.WarningNearLimit, problem, remedy)
 	}
+	if slices.ContainsFunc(n.cluster.Groups(), n.hasSlowDisk) { // the status of a group has only its leader's warnings
+		add(health.WarningSlowDisk, "this node's disk is slow, which delays every confirm that needs this node",
+			"look for other programs that use the disk, or move the data directory to a faster one")
+	}
 	if problem, remedy := n.security.expiry(); problem != "" {
 		add(warningExpiry, problem, remedy)
 	}
@@ -76,6 +81,10 @@ func (n *node) warnings() (all []api.NodeWarning) {
 		add(warningRecovered, problem, recoveredRemedy)
 	}
 	return all
+}
+
+func (n *node) hasSlowDisk(g *cluster.Group) bool {
+	return slices.Contains(n.broker.Warnings(g.ID()), health.WarningSlowDisk)
 }
 
 // manyReplicas returns the problem of a node with so many replicas, or "".
@@ -105,6 +114,7 @@ func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}
+	delete(values, health.WarningSlowDisk) // the broker has its metric
 	for kind, value := range values {
 		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
 	}

@@ -59,6 +59,7 @@ const (
 // The warnings of a node with which the cluster is not healthy.
 const (
 	WarningNearLimit = "near_limit"
+	WarningSlowDisk  = "slow_disk"
 	WarningOutdated  = "outdated_majority"
 )
 
@@ -67,7 +68,7 @@ func SeverityOf(w client.NodeWarning) Severity {
 	switch w.Kind {
 	case WarningOutdated:
 		return Critical
-	case WarningNearLimit:
+	case WarningNearLimit, WarningSlowDisk:
 		return Degraded
 	}
 	return Notice

@@ -223,7 +223,7 @@ var alarms = map[string][2]string{
 	api.ExplainDisk:      {"the disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data directory. Acks are still accepted."},
 	api.ExplainLag:       {"the leader applies its log too slowly, so publishes are refused", "Look for other programs that use its CPUs."},
 	api.ExplainSnapshots: {"snapshots are not written fast enough, so publishes are refused", "Publish more slowly, or look for other programs that use the disk."},
-	"slow_disk":          {"writes to the log are slow", "Look for other programs that use the disk, or move the data directory to a faster one."},
+	WarningSlowDisk:      {"writes to the log are slow", "Look for other programs that use the disk, or move the data directory to a faster one."},
 	"open_files":         {"the leader can hardly open more files, so clients may be refused", "Raise ulimit -n, or LimitNOFILE of systemd."},
 }
 
