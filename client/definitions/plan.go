@@ -254,7 +254,7 @@ var doorLabels = []string{"amqp.", "sqs."}
 
 // withDoorLabels returns the wanted labels, and the existing ones of each door of which none is wanted.
 // So a file that a person has written does not break the programs that use a queue.
-func withDoorLabels(want, have map[string]string) map[string]string {
+func (p *plan) withDoorLabels(want, have map[string]string) map[string]string {
 	all := map[string]string{}
 	for _, door := range doorLabels {
 		ofDoor := func(name string) bool { return strings.HasPrefix(name, door) }
@@ -268,7 +268,9 @@ func withDoorLabels(want, have map[string]string) map[string]string {
 		}
 	}
 	maps.Copy(all, want)
-	if declaration.Equivalent(want, have) {
+	// The import of 0.4.0 added x-queue-type to every queue, and only the file knows which of them had it.
+	typeWasAdded := p.want.ofRabbitMQ && declaration.ShowsType(have) && !declaration.ShowsType(want)
+	if declaration.Equivalent(want, have) && !typeWasAdded {
 		all[vhost.DeclarationLabel] = have[vhost.DeclarationLabel]
 	}
 	return all

@@ -75,7 +75,7 @@ func planExchanges(p *plan) {
 		if have := p.have.exchange(e.Name); have != nil {
 			old := have.def
 			old.Durability, e.Durability = &d, cmp.Or(e.Durability, &d)
-			if e.Labels = withDoorLabels(e.Labels, old.Labels); p.isComparable(s, have.standing) {
+			if e.Labels = p.withDoorLabels(e.Labels, old.Labels); p.isComparable(s, have.standing) {
 				p.refuseFixed(s, compare(exchangeFields, &old, &e))
 				p.noteStopped(s, have.stopped)
 			}

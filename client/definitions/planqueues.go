@@ -172,7 +172,7 @@ func checkOptions(p *plan, q *Queue, differences []difference) {
 
 func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 	q := *want
-	q.Options.Labels = withDoorLabels(q.Options.Labels, have.def.Options.Labels)
+	q.Options.Labels = p.withDoorLabels(q.Options.Labels, have.def.Options.Labels)
 	if r := q.Options.Rules(); q.gives("overflow") && !q.gives(keyRefuse) && !r.MaxReady.Set && !r.MaxReadyBytes.Set {
 		q.Options.RefuseWhenFull = have.def.Options.RefuseWhenFull // an update of overflow sets it; here it has no effect
 	}

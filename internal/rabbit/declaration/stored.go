@@ -30,9 +30,7 @@ func DeclaredQueue(q *client.QueueInfo, labels map[string]string) (_ Queue, quor
 	if !ok {
 		d = queueFields(!q.Rules.Owned, q.Rules.AutoDelete)
 	}
-	if quorum = d.is(argQueueType, typeQuorum); d.flag(fieldTypeImplied) {
-		d.entries = d.entries.Without(argQueueType)
-	}
+	quorum = d.is(argQueueType, typeQuorum)
 	return Queue{Durable: d.flag(fieldDurable), Exclusive: q.Rules.Owned, AutoDelete: d.flag(fieldAutoDelete), Arguments: d.declared(queueArguments)}, quorum
 }
 
@@ -58,6 +56,23 @@ func (d Declaration) withIgnored(known []argument, given table.Table) Declaratio
 	return d.with(fieldIgnored, table.Text(given.Sorted().String()))
 }
 
+// ShownAs returns the declaration of a queue that reads back with the given arguments, which may name its
+// type differently or not at all.
+func (d Declaration) ShownAs(given table.Table) Declaration {
+	d.entries = d.entries.Without(fieldIgnored)
+	if v, _ := given.Get(argQueueType); d.is(argQueueType, typeQuorum) && !table.Equal(v, table.Text(typeQuorum)) {
+		d = d.with(fieldTypeImplied, table.Bool(true))
+	}
+	return d.withIgnored(queueArguments, given)
+}
+
+// ShowsType reports whether the queue with these labels reads back with the argument x-queue-type.
+func ShowsType(labels map[string]string) bool {
+	d, _ := inLabels(labels)
+	_, shown := d.declared(queueArguments).Get(argQueueType)
+	return shown
+}
+
 // Equivalent reports whether both labels have a declaration, and these differ at most in what is only shown.
 func Equivalent(a, b map[string]string) bool {
 	x, inA := inLabels(a)
@@ -71,7 +86,7 @@ func (d Declaration) declared(known []argument) (arguments table.Table) {
 		arguments, _ = table.FromJSON([]byte(text)) // none if an operator has spoiled the label
 	}
 	for name, v := range d.entries.All() {
-		if a := find(known, string(name)); a != nil {
+		if a := find(known, string(name)); a != nil && (a.name != argQueueType || !d.flag(fieldTypeImplied)) {
 			arguments = arguments.With(a.name, v)
 		}
 	}

@@ -132,7 +132,7 @@ func (r *reader) readQueue(line int, e entry) {
 	if r.refused(line, subject, err) {
 		return
 	}
-	d = d.WithDefaults(byDefault, policy.ParseVersion(r.version)).WithPolicy(r.choose(line, q, queueType))
+	d = d.ShownAs(e.Arguments.value).WithDefaults(byDefault, policy.ParseVersion(r.version)).WithPolicy(r.choose(line, q, queueType))
 	options, err := d.Options(q)
 	if r.refused(line, subject, err) {
 		return
