@@ -8,6 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // newTakeDriver returns a state with these users, and the queues q and r with four messages each.
@@ -139,6 +140,39 @@ func TestTakenMessageThatFailsWithoutEndLetsOthersPass(t *testing.T) {
 		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 2, Records: testRecords(2, 4)})
 		for range endlessFailures {
 			nack := d.takeThrough(x.door, "q", 1, api.ActionNack)
+			require.EqualValues(t, 1, nack[0].Place)
+			nack[0].Reason = api.ReasonMessage
+			d.ok(&command.Settle{OpHeader: d.as(""), Items: nack})
+		}
+		require.Equal(t, x.next, d.takeFrom("q", 1, api.ActionAck)[0].Place, "%+v", x)
+	}
+}
+
+func TestMessageThatFailsWithoutEndGoesToTheBackOfAQuorumQueue(t *testing.T) {
+	unlimited := api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}
+	for _, x := range []struct {
+		queueType string
+		version   command.Version
+		settings  api.QueueSettings
+		kind      record.Message
+		next      uint64
+	}{
+		{"quorum", 5, unlimited, record.Message{}, 2},
+		{"quorum", 5, unlimited, record.Message{Priority: new(uint8(9))}, 2},
+		{"quorum", 5, unlimited, record.Message{GroupKey: "g"}, 1},
+		{"quorum", 4, unlimited, record.Message{}, 1},
+		{"classic", 5, unlimited, record.Message{}, 1},
+		{"quorum", 5, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited, Exclusive: true}, record.Message{}, 1},
+		{"quorum", 5, api.QueueSettings{FailureLimit: 21}, record.Message{}, 1},
+	} {
+		d := newUsersDriver(t)
+		d.ok(&command.SetVersion{Version: x.version})
+		x.settings.Retry = api.RetryImmediate
+		labels := []api.Label{{Name: "amqp.declaration", Value: `{"x-queue-type":"` + x.queueType + `"}`}}
+		d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q", Settings: x.settings, Options: api.QueueOptions{Labels: labels}})
+		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 2, Records: recordsOfKind(2, 4, x.kind)})
+		for range endlessFailures {
+			nack := d.takeThrough("amqp", "q", 1, api.ActionNack)
 			require.EqualValues(t, 1, nack[0].Place)
 			nack[0].Reason = api.ReasonMessage
 			d.ok(&command.Settle{OpHeader: d.as(""), Items: nack})

@@ -160,6 +160,9 @@ func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 // SlowsEndlessRetries reports whether a message that SQS nacks again and again lets others pass.
 func (v Version) SlowsEndlessRetries() bool { return v >= 4 }
 
+// RequeuesEndlessRetries reports whether a message that is nacked again and again goes to the back of a quorum queue.
+func (v Version) RequeuesEndlessRetries() bool { return v >= 5 }
+
 // CountsPolls reports whether a worker that polls a queue counts as a responder of requests.
 func (v Version) CountsPolls() bool { return v >= 4 }
 

@@ -34,6 +34,9 @@ const DeclarationLabel = "amqp.declaration"
 // value can contain it, because JSON escapes quotes. The state machine looks for it, so it never changes.
 const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`
 
+// QuorumType is in the DeclarationLabel of a quorum queue. Like AtLeastOnce, it never changes.
+const QuorumType = `"x-queue-type":"quorum"`
+
 // PolicyField is the field of the DeclarationLabel that has the definition of the queue's policies. The state
 // machine looks for it too.
 const PolicyField = "policy_definition"
