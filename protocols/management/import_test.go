@@ -37,3 +37,29 @@ func TestAnImportedQueueReadsBackAsItWasExported(t *testing.T) {
 		c.get("queues/%2F/" + queueType + "0").has(`{"arguments": {}}`)
 	}
 }
+
+func TestNServiceBusNeedsNoPolicyForAQueueOfRabbitMQ3(t *testing.T) {
+	c, n := start(t)
+	importQueue(t, n.Conn, "Sales", "quorum", `{"x-queue-type": "quorum"}`)
+	c.get("queues/%2F/Sales").has(`{"type": "quorum", "delivery_limit": null}`)
+}
+
+func TestAnImportedVhostHasItsDescriptionAndTags(t *testing.T) {
+	c, n := start(t)
+	d, err := definitions.Read("export.json", []byte(`{"rabbit_version": "3.13.7", "vhosts": [
+		{"name": "a", "metadata": {"description": "shop", "tags": ["eu", "new"]}}, {"name": "b", "description": "shop", "tags": "eu, new"}]}`))
+	require.NoError(t, err)
+	_, err = definitions.Apply(t.Context(), n.Conn, d, definitions.Options{})
+	require.NoError(t, err)
+	for _, name := range []string{"a", "b"} {
+		c.get("vhosts/" + name).has(`{"description": "shop", "tags": ["eu", "new"]}`)
+	}
+}
+
+func TestTheKeysOfDelayedRetryAreEffective(t *testing.T) {
+	c, n := start(t)
+	const keys = `{"delayed-retry-type": "all", "delayed-retry-min": 5, "delayed-retry-max": 9}`
+	importQueue(t, n.Conn, "q", "quorum", `{}`)
+	c.want(201, `PUT policies/%2F/p {"pattern": "", "definition": `+keys+`}`)
+	c.get("queues/%2F/q").has(`{"effective_policy_definition": ` + keys + `}`)
+}

@@ -82,7 +82,7 @@ var (
 
 // checkArgument returns why a known argument of a queue or exchange cannot have a value, or nil.
 func checkArgument(name string, v table.Value) (err error) {
-	if a := find(slices.Concat(queueArguments, delayedArguments), name); a != nil {
+	if a := find(slices.Concat(queueArguments, retryArguments, delayedArguments), name); a != nil {
 		_, err = a.read(v)
 	}
 	return err

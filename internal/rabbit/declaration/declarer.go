@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -113,6 +114,15 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 	if err != nil {
 		return info, false, err
 	}
+	s := d.Settings()
+	if queueType == typeQuorum {
+		supported, err := HasQuorumFeatures(ctx, c.Conn)
+		if err != nil {
+			return info, false, err
+		}
+		kept := KeepBehaviour(settings.Queue{QueueSettings: s, QueueOptions: o}, nil, supported)
+		s, o = kept.QueueSettings, kept.QueueOptions
+	}
 	o.Owned = exclusive
 	if route := o.DeadLetterRoute; route != nil && route.Exchange == "" && route.Key != nil && *route.Key != "" {
 		// The broker checks the shard of an exchange. Here the key names the target.
@@ -120,7 +130,7 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 			return info, false, err
 		}
 	}
-	info = client.QueueInfo{Name: q.Native, Settings: d.Settings(), Rules: o.Rules()}
+	info = client.QueueInfo{Name: q.Native, Settings: s, Rules: o.Rules()}
 	if creation, err := c.createInShard(ctx, &info, o); err != nil || creation != client.Created {
 		return info, false, err
 	}

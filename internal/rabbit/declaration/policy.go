@@ -61,11 +61,12 @@ func CheckPolicy(p access.Policy) error {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	return nil
+	return checkRetryKeys(definition)
 }
 
 // argument returns the value with which a known argument takes effect. Between an argument and the policy,
-// the lower limit wins, and otherwise the argument. Only the overflow of a quorum queue is that of the policy.
+// the lower limit wins, and otherwise the argument. Only the overflow and the retry type of a quorum queue are
+// those of the policy.
 func (d Declaration) argument(name string) (table.Value, bool) {
 	own, declared := d.entries.Get(name)
 	key := strings.TrimPrefix(name, "x-")
@@ -73,7 +74,7 @@ func (d Declaration) argument(name string) (table.Value, bool) {
 	switch {
 	case !given || !slices.Contains(policy.Keys, key) || checkArgument(name, v) != nil:
 		return own, declared
-	case name == argOverflow && d.is(argQueueType, typeQuorum):
+	case name == argRetryType, name == argOverflow && d.is(argQueueType, typeQuorum):
 		return v, true
 	}
 	return policy.Resolve(own, v), true
@@ -197,8 +198,11 @@ func applyOperatorLimits(x *access.Extras, native string, q *settings.Queue) (fl
 // queue has lifted or replaced. As in RabbitMQ, a key stays although an argument wins.
 func EffectiveDefinition(info *client.QueueInfo, labels map[string]string) table.Table {
 	q := limitsOf(info.Name, settings.Of(info), labels)
-	lifted := slices.DeleteFunc(slices.Clone(policy.Keys), func(key string) bool { return q.Excess(key) == 0 })
+	lifted := slices.DeleteFunc(slices.Clone(policy.Keys), func(key string) bool { return slices.Contains(policy.RetryKeys, key) || q.Excess(key) == 0 })
 	d, _ := inLabels(labels)
+	if want, has := d.retry(), info.Settings.Retry; has.Kind != want.Kind || want.Base > 0 && (has.Base != want.Base || has.Max != want.Max) {
+		lifted = append(lifted, policy.RetryKeys...)
+	}
 	if want := d.optionsIn(vhost.Of(info.Name)).DeadLetterRoute; want != nil && !q.HasArgument(policy.DeadExchange) {
 		has := info.Rules.DeadLetterRoute
 		differs := func(has, want string) bool { return has != want && has != api.HiddenName }

@@ -46,6 +46,7 @@ func queueFields(durable, autoDelete bool) Declaration {
 
 // OfQueue returns the declaration of a queue, or why no queue can be declared so.
 func OfQueue(q Resource, m Queue) (Declaration, error) {
+	given := m.Arguments
 	if q.Name == streamProbe {
 		m.Arguments = m.Arguments.Without(argQueueType)
 	}
@@ -72,12 +73,12 @@ func OfQueue(q Resource, m Queue) (Declaration, error) {
 		return d, q.errArgument(argDeadKey, errors.New("routing_key_but_no_dlx_defined"))
 	}
 	if !d.is(argQueueType, typeQuorum) {
-		return Declaration{entries: d.entries.Without(argQueueType)}.withIgnored(queueArguments, m.Arguments), nil // classic is the default
+		return Declaration{entries: d.entries.Without(argQueueType)}.withIgnored(queueArguments, given), nil // classic is the default
 	}
 	if property := notOfQuorumQueues(m); property != "" {
 		return d, &Error{q, fmt.Sprintf("invalid property '%s'", property), errors.New("it is of queue type quorum")}
 	}
-	return d.withIgnored(queueArguments, m.Arguments), nil
+	return d.withIgnored(queueArguments, m.Arguments).withRetry(m.Arguments), nil
 }
 
 // notOfQuorumQueues returns the property for which RabbitMQ refuses to make a quorum queue, or "".
@@ -174,7 +175,9 @@ func WithoutEffect(labels map[string]string, routes bool) (names []string) {
 	}
 	unknown, _ := d.argument(fieldUnknown)
 	for name := range unknown.Items() {
-		names = append(names, name.String())
+		if !slices.Contains(d.RetryArguments(), name.String()) {
+			names = append(names, name.String())
+		}
 	}
 	return names
 }
@@ -192,7 +195,7 @@ func IsTemporary(native string, o client.QueueOptions) bool {
 // Settings returns the settings of a new queue.
 func (d Declaration) Settings() client.QueueSettings {
 	s := client.QueueSettings{
-		Retry:           client.RetryPolicy{Kind: client.RetryImmediate},
+		Retry:           d.retry(),
 		FailureLimit:    client.FailureLimitUnlimited,
 		StarvationGuard: client.StarvationGuardOff,
 		Exclusive:       d.flag(argSingleActive),
@@ -221,13 +224,16 @@ func (d Declaration) Options(q Resource) (o client.QueueOptions, err error) {
 // optionsIn returns the options without labels.
 func (d Declaration) optionsIn(v vhost.Name) client.QueueOptions {
 	expires, _ := d.number(argExpires)
-	priority, _ := d.number(argMaxPriority)
+	priority, hasPriority := d.number(argMaxPriority)
 	o := client.QueueOptions{
 		AutoDelete:      d.flag(fieldAutoDelete),
 		ExpiresAfter:    time.Duration(expires) * time.Millisecond,
 		RefuseWhenFull:  d.is(argOverflow, rejectPublish),
 		MaxPriority:     new(uint8(priority)),
 		DropDeadLetters: true,
+	}
+	if !hasPriority && d.is(argQueueType, typeQuorum) && !d.flag(fieldUnlimited) { // those of RabbitMQ 3 ignore priorities
+		o.MaxPriority = nil // the native priorities are those of RabbitMQ 4.3
 	}
 	if n, ok := d.number(argMaxLength); ok {
 		o.MaxReady = new(uint64(n))

@@ -1,7 +1,9 @@
 package declaration
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -77,4 +79,30 @@ func TestTheOnlyStreamIsTheProbeOfNServiceBus(t *testing.T) {
 	require.NoError(t, err)
 	_, err = OfQueue(testQueue, stream)
 	require.ErrorContains(t, err, "'stream' is not supported")
+}
+
+func TestDelayedRetryBecomesARetryPolicy(t *testing.T) {
+	const day = 24 * time.Hour
+	none := client.RetryPolicy{Kind: client.RetryImmediate}
+	for _, c := range []struct {
+		queueType, kind, least, most string
+		want                         client.RetryPolicy
+		ignored                      int
+	}{
+		{"quorum", "all", "1000", "60000", client.RetryPolicy{Kind: client.RetryLinear, Base: time.Second, Max: time.Minute}, 0},
+		{"quorum", "failed", "1000", "0", client.RetryPolicy{Kind: client.RetryLinear, Base: time.Second, Max: time.Second}, 1},
+		{"quorum", "returned", "60000", "1000", client.RetryPolicy{Kind: client.RetryFixed, Base: time.Second, Max: time.Second}, 0},
+		{"quorum", "all", "9223372036854775807", "9223372036854775807", client.RetryPolicy{Kind: client.RetryLinear, Base: day, Max: day}, 0},
+		{"quorum", "disabled", "1", "2", none, 0},
+		{"quorum", "some", `"1"`, "2", none, 2},
+		{"classic", "all", "1", "2", none, 3},
+	} {
+		given, err := table.FromJSON(fmt.Appendf(nil, `{%q:%q,%q:%q,%q:%s,%q:%s}`,
+			argQueueType, c.queueType, argRetryType, c.kind, argRetryMin, c.least, argRetryMax, c.most))
+		require.NoError(t, err)
+		d, err := OfQueue(testQueue, Queue{Durable: true, Arguments: given})
+		require.NoError(t, err)
+		require.Equal(t, c.want, d.Settings().Retry, "%v", given)
+		require.Len(t, WithoutEffect(labelsOf(t, d), true), c.ignored, "%v", given)
+	}
 }

@@ -31,6 +31,11 @@ func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 	if err := CheckPolicy(p); err != nil {
 		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
 	}
+	if _, retries := WithoutRetryKeys(p); retries {
+		if err := conn.RequireMachineVersion(ctx, QuorumFeaturesVersion); err != nil {
+			return err
+		}
+	}
 	p.Owner, p.ApplyTo = "", cmp.Or(p.ApplyTo, "all")
 	return changePolicies(ctx, conn, vhost.Name(p.Vhost), func(x *access.Extras) { x.SetPolicy(p) })
 }

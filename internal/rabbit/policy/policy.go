@@ -47,10 +47,17 @@ const (
 	DeadExchange  = "dead-letter-exchange"
 	DeadKey       = "dead-letter-routing-key"
 	Alternate     = "alternate-exchange"
+	RetryType     = "delayed-retry-type"
+	RetryMin      = "delayed-retry-min"
+	RetryMax      = "delayed-retry-max"
 )
 
 // Keys are those that have an effect.
-var Keys = []string{TTL, Expires, MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate}
+var Keys = []string{TTL, Expires, MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate,
+	RetryType, RetryMin, RetryMax}
+
+// RetryKeys are the Keys of delayed retry. A policy with them still fits a classic queue, which ignores them.
+var RetryKeys = []string{RetryType, RetryMin, RetryMax}
 
 // Argument returns the argument of a declaration that sets the same as a key.
 func Argument(key string) string {
@@ -171,10 +178,17 @@ func ChooseUntil(deadline time.Time, x *access.Extras, v vhost.Name, ofType, nam
 	for _, key := range Keys {
 		first, byOperator := operator.values.Get(key)
 		second, byOrdinary := ordinary.values.Get(key)
-		if !byOperator && !byOrdinary || (key == Alternate) != (ofType == Exchange) || key == DeliveryLimit && ofType != Quorum {
+		onlyQuorum := key == DeliveryLimit || slices.Contains(RetryKeys, key)
+		if !byOperator && !byOrdinary || (key == Alternate) != (ofType == Exchange) || onlyQuorum && ofType != Quorum {
 			continue
 		}
-		c.Definition = c.Definition.With(key, Resolve(first, second))
+		value := Resolve(first, second)
+		if key == RetryMin { // the longer delay is the stricter one
+			a, _ := first.Int()
+			b, _ := second.Int()
+			value = table.Int(max(a, b))
+		}
+		c.Definition = c.Definition.With(key, value)
 		if key == DeadExchange || key == Alternate {
 			if c.Owner = ordinary.owner(); byOperator {
 				c.Owner = operator.owner()

@@ -120,7 +120,23 @@ func (r *reader) failf(line int, format string, args ...any) {
 
 // defaults are the properties of a virtual host, which stand beside its name or in its metadata.
 type defaults struct {
-	QueueType string `json:"default_queue_type"`
+	QueueType   string `json:"default_queue_type"`
+	Description any    `json:"description"`
+	Tags        any    `json:"tags"`
+}
+
+// describeVhost gives a listed virtual host the description and the tags that d has.
+func (r *reader) describeVhost(name string, d defaults) {
+	listed := r.Extras.Vhost(name)
+	if listed == nil {
+		return
+	}
+	v := *listed
+	if text, _ := d.Description.(string); text != "" && text != "Default virtual host" { // every RabbitMQ says that of /
+		v.Description = text
+	}
+	v.Tags = cmp.Or(strings.Trim(strings.Join(tagsOf(fields{"tags": d.Tags}), ","), ","), v.Tags)
+	r.Extras.SetVhost(v)
 }
 
 func (r *reader) readVhosts() {
@@ -131,6 +147,8 @@ func (r *reader) readVhosts() {
 	}) {
 		r.defaultTypes[v.Name] = cmp.Or(v.Metadata.value.QueueType, v.QueueType)
 		r.listVhost(line, v.Name)
+		r.describeVhost(v.Name, v.defaults)
+		r.describeVhost(v.Name, v.Metadata.value)
 	})
 	const key = "original_vhost_name"
 	r.onlyVhost = value[string](r, key)

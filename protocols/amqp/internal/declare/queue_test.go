@@ -154,8 +154,8 @@ func TestArgumentsBecomeSettingsAndOptions(t *testing.T) {
 		{0, []any{"x-max-priority", 255}, func(q *info) { q.Rules.MaxPriority = api.LimitOf(31) }},
 		{0, []any{"x-single-active-consumer", true}, func(q *info) { q.Settings.Exclusive = true }},
 		{0, []any{"x-delivery-limit", 0}, func(q *info) { q.Settings.FailureLimit = 1 }},
-		{durable, []any{queueType, "quorum"}, func(q *info) { q.Settings.FailureLimit = 21 }},
-		{durable, []any{queueType, "quorum", "x-delivery-limit", -1}, func(*info) {}},
+		{durable, []any{queueType, "quorum"}, func(q *info) { q.Settings.FailureLimit, q.Rules.MaxPriority = 21, api.Limit{} }},
+		{durable, []any{queueType, "quorum", "x-delivery-limit", -1}, func(q *info) { q.Rules.MaxPriority = api.Limit{} }},
 		{0, []any{"x-delivery-limit", int64(math.MaxInt64)}, func(*info) {}},
 		{0, []any{"x-queue-mode", "lazy", "x-queue-version", 2, "x-dead-letter-strategy", "at-least-once"}, func(*info) {}},
 		{0, []any{dlx, "a@b"}, func(q *info) {

@@ -1,0 +1,158 @@
+package declaration
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// This file has the features that RabbitMQ 4.3 gives quorum queues: delayed retry, and priorities without an
+// argument. A queue gets them when it is created, so one that has ignored them keeps its behaviour.
+
+// QuorumFeaturesVersion is the first machine version in which every node knows these features.
+const QuorumFeaturesVersion = 5
+
+const (
+	argRetryType = "x-" + policy.RetryType
+	argRetryMin  = "x-" + policy.RetryMin
+	argRetryMax  = "x-" + policy.RetryMax
+
+	retryDisabled = "disabled"
+	retryReturned = "returned"
+)
+
+// retryArguments are no queueArguments, because RabbitMQ neither refuses nor compares them. So a label also
+// has them among the ignored ones, from where older nodes read them back.
+var retryArguments = []argument{
+	{argRetryType, oneOf("all", "failed", retryReturned, retryDisabled)},
+	{argRetryMin, number(1, math.MaxInt64)},
+	{argRetryMax, number(1, math.MaxInt64)},
+}
+
+// HasQuorumFeatures reports whether the connected node has reached QuorumFeaturesVersion. It does not wait
+// for that, because programs declare queues during an upgrade.
+func HasQuorumFeatures(ctx context.Context, conn *client.Conn) (bool, error) {
+	info, err := conn.Cluster(ctx, client.Stale())
+	return len(info.Groups) > 0 && info.Groups[0].MachineVersion >= QuorumFeaturesVersion, err
+}
+
+// withRetry adds the valid arguments of delayed retry.
+func (d Declaration) withRetry(given table.Table) Declaration {
+	for _, a := range retryArguments {
+		if v, ok := given.Get(a.name); ok {
+			if v, err := a.read(v); err == nil {
+				d = d.with(a.name, v)
+			}
+		}
+	}
+	return d
+}
+
+func (d Declaration) withoutRetry() Declaration {
+	return Declaration{d.entries.Without(argRetryType, argRetryMin, argRetryMax)}
+}
+
+// RetryArguments returns the names of the arguments of delayed retry that the queue does not ignore.
+func (d Declaration) RetryArguments() (names []string) {
+	for _, a := range retryArguments {
+		if _, ok := d.entries.Get(a.name); ok {
+			names = append(names, a.name)
+		}
+	}
+	return names
+}
+
+// retry returns the retry policy. Unlike in RabbitMQ 4.3, basic.nack counts towards the delivery limit as
+// basic.reject does, so every type delays both.
+func (d Declaration) retry() client.RetryPolicy {
+	kind, hasKind := d.text(argRetryType)
+	least, hasLeast := d.number(argRetryMin)
+	if !hasKind || !hasLeast || kind == retryDisabled {
+		return client.RetryPolicy{Kind: client.RetryImmediate}
+	}
+	most, hasMost := d.number(argRetryMax)
+	if !hasMost {
+		most = least
+	}
+	most = min(most, api.MaxRetryMillis)
+	r := client.RetryPolicy{Kind: client.RetryLinear, Base: time.Duration(min(least, most)) * time.Millisecond, Max: time.Duration(most) * time.Millisecond}
+	if kind == retryReturned { // RabbitMQ does not count returns, so their delay does not grow
+		r.Kind = client.RetryFixed
+	}
+	return r
+}
+
+// checkRetryKeys returns why the keys of delayed retry in a policy do not fit together, or nil.
+func checkRetryKeys(definition table.Table) error {
+	d := Declaration{}.with(fieldDefinition, table.Nested(definition))
+	least, hasLeast := d.number(argRetryMin)
+	if kind, ok := d.text(argRetryType); ok && kind != retryDisabled && !hasLeast {
+		return fmt.Errorf("%s %s needs %s, the first delay in milliseconds", policy.RetryType, kind, policy.RetryMin)
+	}
+	if most, ok := d.number(argRetryMax); ok && most < least {
+		return fmt.Errorf("%s %d is below %s %d", policy.RetryMax, most, policy.RetryMin, least)
+	}
+	return nil
+}
+
+// WithoutRetryKeys returns a policy without the keys of delayed retry, and reports whether it had any.
+func WithoutRetryKeys(p access.Policy) (_ access.Policy, had bool) {
+	all, _ := table.FromJSON(p.Definition) // an invalid one has no keys
+	rest := all.Without(policy.RetryKeys...)
+	if had = len(rest) < len(all); had {
+		p.Definition = []byte(rest.String())
+	}
+	return p, had
+}
+
+// KeepBehaviour returns a declared or imported queue with only those features that the cluster supports
+// and that the existing queue does not ignore. existing is nil for a new queue.
+func KeepBehaviour(q settings.Queue, existing *settings.Queue, supported bool) settings.Queue {
+	d, _ := inLabels(q.Labels)
+	if !d.is(argQueueType, typeQuorum) {
+		return q
+	}
+	if _, own := d.number(argMaxPriority); !own {
+		if existing != nil && existing.MaxPriority == nil {
+			q.MaxPriority = nil
+		} else if existing != nil || !supported {
+			q.MaxPriority = new(uint8(0))
+		}
+	}
+	if !supported || existing != nil && d.retryIsIgnoredBy(existing.Labels) {
+		next := d.withoutRetry()
+		q.Labels, q.Retry = d.relabel(q.Labels, next), next.retry()
+	}
+	return q
+}
+
+// retryIsIgnoredBy reports whether the queue with these labels was declared with the delayed retry of d, and
+// ignores it. A label may have only the names of ignored arguments.
+func (d Declaration) retryIsIgnoredBy(labels map[string]string) bool {
+	old, _ := inLabels(labels)
+	ignored, shown := WithoutEffect(labels, true), old.declared(nil)
+	for _, name := range d.RetryArguments() {
+		want, _ := d.entries.Get(name)
+		if has, known := shown.Get(name); known && has.String() != want.String() || !slices.Contains(ignored, name) {
+			return false
+		}
+	}
+	return true
+}
+
+// LacksDeliveryLimit reports whether the quorum queue with these labels follows RabbitMQ 3, and neither an
+// argument nor a policy names a delivery limit.
+func LacksDeliveryLimit(labels map[string]string) bool {
+	d, _ := inLabels(labels)
+	_, named := d.number(argDeliveryLimit)
+	return d.flag(fieldUnlimited) && !named
+}
