@@ -69,10 +69,10 @@ func Recognize(text []byte, ownKeys []string) bool {
 // quotedCharacter finds what an error of package json repeats of the file, which may be a part of a password.
 var quotedCharacter = regexp.MustCompile(` '(\\.[^']*|[^'])'| in literal .*`)
 
-// split returns the sections of a file. With a mistake, it returns those up to there.
-func split(text []byte) ([]section, *Remark) {
+// splitFile returns the sections of a file that begins in a line. With a mistake, it returns those up to there.
+func splitFile(text []byte, firstLine int) ([]section, *Remark) {
 	text = standardize(text)
-	s := splitter{in: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
+	s := splitter{in: json.NewDecoder(bytes.NewReader(text)), text: text, line: firstLine}
 	err := s.file()
 	if err == nil {
 		return s.sections, nil
@@ -85,7 +85,7 @@ func split(text []byte) ([]section, *Remark) {
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &struct{}{})); ok {
 		offset, err = int(syntax.Offset), errors.New(quotedCharacter.ReplaceAllString(syntax.Error(), ""))
 	}
-	line := 1 + bytes.Count(text[:max(offset-1, 0)], []byte("\n"))
+	line := firstLine + bytes.Count(text[:max(offset-1, 0)], []byte("\n"))
 	return s.sections, &Remark{line, fmt.Sprintf("invalid JSON at byte %d: %v", offset, err)}
 }
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -85,17 +84,14 @@ func applyCommand(a *app) *cobra.Command {
 }
 
 func readDefinitions(in io.Reader, path string) (*definitions.Document, error) {
+	var data []byte
+	var err error
 	if path == "-" {
 		path = "stdin"
+		data, err = io.ReadAll(io.LimitReader(in, definitions.MaxBytes+1))
 	} else {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, usageError{err}
-		}
-		defer func() { _ = f.Close() }() // only read
-		in = f
+		data, err = definitions.Load(path)
 	}
-	data, err := io.ReadAll(io.LimitReader(in, definitions.MaxBytes+1))
 	if err != nil {
 		return nil, usageError{err}
 	}

@@ -1,0 +1,69 @@
+package definitions
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+)
+
+// Load returns the data for Read from a file, or from the *.json files of RabbitMQ's in a directory, in the
+// order of their names. Read counts the lines through all of these files.
+func Load(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return loadFile(path)
+	}
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return nil, err
+	}
+	var all []byte
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) != ".json" || strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		text, err := loadJSON(filepath.Join(path, e.Name()))
+		if err != nil {
+			return nil, err
+		}
+		if all != nil {
+			all = append(all, rabbitmq.Separator...)
+		}
+		if all = append(all, bytes.TrimSuffix(text, []byte("\n"))...); len(all) > MaxBytes {
+			return all, nil // Read refuses it
+		}
+	}
+	if !isRabbitMQ(all) {
+		return nil, fmt.Errorf("%s is a directory without *.json files of RabbitMQ's; Docker mounts a new directory if a file is missing on the host", path)
+	}
+	return all, nil
+}
+
+func loadFile(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	data, err := io.ReadAll(io.LimitReader(f, MaxBytes+1))
+	return data, errors.Join(err, f.Close())
+}
+
+// loadJSON returns the text of a file in UTF-8, or the mistake in its syntax.
+func loadJSON(path string) ([]byte, error) {
+	data, err := loadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	r := newReader()
+	text, ok := decode(&r.mistakes, data)
+	if m := rabbitmq.CheckSyntax(text); ok && m != nil {
+		r.atLine(m.Line, "%s", m.Text)
+	}
+	return text, r.err(path, client.ErrInvalid)
+}

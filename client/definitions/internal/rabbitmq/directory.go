@@ -1,0 +1,76 @@
+package rabbitmq
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+)
+
+// Separator stands between the files of a directory. As in RFC 7464, it has a character that JSON cannot have.
+const Separator = "\n\x1e"
+
+// replaceable are the lists in which an entry replaces the one of an earlier file. Of queues and exchanges, the
+// first counts.
+var replaceable = []string{"users", "permissions", "topic_permissions", "vhosts", "policies", "parameters"}
+
+// CheckSyntax returns why a file is no object of JSON, or nil.
+func CheckSyntax(text []byte) *Remark {
+	_, mistake := split(text)
+	return mistake
+}
+
+// split returns the sections of a file, or those of the files of a directory with their lists joined. With a
+// mistake, it returns the sections of that file up to there.
+func split(text []byte) ([]section, *Remark) {
+	if !bytes.Contains(text, []byte(Separator)) {
+		return splitFile(text, 1)
+	}
+	type identity struct{ key, Name, Vhost, User, Exchange, Component string }
+	identify := func(key string, it item) (id identity, ok bool) {
+		id.key = key
+		ok = slices.Contains(replaceable, key) && json.Unmarshal(it.text, &id) == nil
+		return id, ok
+	}
+	var all []section
+	index, lastFile := map[string]int{}, map[identity]int{} // a file is known by its first line
+	line, entries := 1, 0
+	for file := range bytes.SplitSeq(text, []byte(Separator)) {
+		sections, mistake := splitFile(file, line)
+		if mistake != nil {
+			return sections, mistake
+		}
+		given := map[string]bool{}
+		for _, s := range sections {
+			switch entries += 1 + len(s.items); {
+			case entries > maxEntries:
+				return sections, &Remark{s.line, errTooMany.Error()}
+			case s.key == "original_vhost_name":
+				return sections, &Remark{s.line, "the export of one vhost cannot share a directory with other files: apply it alone"}
+			case given[s.key]:
+				return sections, &Remark{s.line, "the key " + quote(s.key) + " is given twice"}
+			}
+			given[s.key] = true
+			for _, it := range s.items {
+				if id, ok := identify(s.key, it); ok {
+					lastFile[id] = line
+				}
+			}
+			if i, again := index[s.key]; !again {
+				index[s.key], all = len(all), append(all, section{key: s.key, item: item{line: s.line}, items: s.items})
+			} else {
+				all[i].items = append(all[i].items, s.items...)
+			}
+			if s.text != nil && !s.empty() {
+				all[index[s.key]].item = s.item
+			}
+		}
+		line += 1 + bytes.Count(file, []byte("\n"))
+	}
+	for i, s := range all {
+		all[i].items = slices.DeleteFunc(s.items, func(it item) bool {
+			id, ok := identify(s.key, it)
+			return ok && it.line < lastFile[id]
+		})
+	}
+	return all, nil
+}
