@@ -95,20 +95,24 @@ func (f openFiles) sharing(replicas int) int {
 	return (replicas + stores - 1) / stores
 }
 
-// log logs a warning if the open files limit the connections.
+// connectionsAmple is enough for a port of a node whose operator has asked for no number.
+const connectionsAmple = 4096
+
+// log logs where the open files limit the connections.
 func (f openFiles) log(c *config.Config, log *slog.Logger) {
-	if f.clients < c.Connections {
-		log.Warn("the limit of open files bounds the client connections: raise it (ulimit -n, LimitNOFILE)",
-			"connections", f.clients, "asked_for", c.Connections, "open_files", f.limit)
-	}
-	warnOf := func(flag string, connections int) {
+	logOf := func(what string, connections int) {
+		write := log.Warn
+		if connections >= connectionsAmple && c.Connections == config.Default().Connections {
+			write = log.Info
+		}
 		if connections > 0 && connections < c.Connections {
-			log.Warn("the limit of open files bounds the connections of "+flag+": raise it (ulimit -n, LimitNOFILE)",
+			write("the limit of open files bounds the "+what+": raise it (ulimit -n, LimitNOFILE)",
 				"connections", connections, "asked_for", c.Connections, "open_files", f.limit)
 		}
 	}
-	warnOf("--api", f.api)
-	warnOf("--amqp", f.amqp)
+	logOf("client connections", f.clients)
+	logOf("connections of --api", f.api)
+	logOf("connections of --amqp", f.amqp)
 }
 
 // openFilesFolder lists the open files of this process on Linux.

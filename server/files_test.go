@@ -52,7 +52,10 @@ func TestLoweredConnectionsAreLogged(t *testing.T) {
 	c := config.Default()
 	divideFiles(1<<20, c).log(c, log)
 	require.Empty(t, out.String())
+	divideFiles(8192, c).log(c, log)
+	require.Contains(t, out.String(), "level=INFO")
 	divideFiles(256, c).log(c, log)
+	require.Contains(t, out.String(), "level=WARN")
 	require.Contains(t, out.String(), "connections=85 asked_for=10000 open_files=256")
 }
 
