@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,13 +28,14 @@ import (
 )
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
-func doors(a httpAccess, b *budget.Budget, version string, log *slog.Logger) []door.Door {
+func doors(a httpAccess, node management.Node, b *budget.Budget, version string, log *slog.Logger) []door.Door {
 	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Console: consoleURL(a.conf, a.conf.HTTP), Logger: log}
+	rabbit.Node, rabbit.Listeners = node, slices.Concat([]string{a.conf.Listen, a.conf.HTTP, a.conf.API, a.conf.AMQP}, a.conf.Dev.API, a.conf.Dev.AMQP)
 	return []door.Door{httpapi.Door{}, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
-func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+func startAPI(a httpAccess, node management.Node, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
 	c := a.conf
 	if !c.HasAPI() {
 		return nil, nil
@@ -48,7 +50,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 		hosts = append(hosts, u.Hostname())
 	}
 	port := door.Open(l, door.Options{
-		Doors: doors(a, b, version, log), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Doors: doors(a, node, b, version, log), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
 		Connections: filesOf(c).api, Budget: b, MessageMax: int(c.LargestBody()),
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})

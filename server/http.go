@@ -44,6 +44,7 @@ type httpServer struct {
 type sources struct {
 	node   func(lasting bool) ([]*dto.MetricFamily, error)  // with lasting, new queues are left out
 	queues func(prefix string) (prometheus.Gatherer, error) // metrics of the queues whose names begin with prefix
+	alarm  func() error                                     // returns why the node refuses messages, or nil
 	ready  func(asVoter bool) error                         // returns why the node is not ready, or nil
 	web    *console.Console                                 // the console, or nil
 	access httpAccess
@@ -140,7 +141,11 @@ func (s sources) routes(withPprof bool) map[string]http.HandlerFunc {
 }
 
 func (s sources) serveReady(w http.ResponseWriter, r *http.Request) {
-	if err := s.ready(r.URL.Query().Has("voter")); err != nil {
+	err := s.ready(r.URL.Query().Has("voter"))
+	if err == nil && r.URL.Query().Has("alarms") {
+		err = s.alarm()
+	}
+	if err != nil {
 		say(w, http.StatusServiceUnavailable, "not ready: "+err.Error())
 		return
 	}

@@ -102,7 +102,7 @@ func TestAnAddressThatMustWaitIsToldHowLong(t *testing.T) {
 	err := asRefusal(&transport.Error{Code: api.CodeDenied, RetryAfterMs: 2500})
 	answers := map[string]*httptest.ResponseRecorder{"metrics": httptest.NewRecorder()}
 	refuse(answers["metrics"], err)
-	for _, d := range doors(httpAccess{conf: new(config.Config)}, budget.New(budget.Options{}), "", slog.Default()) {
+	for _, d := range doors(httpAccess{conf: new(config.Config)}, nil, budget.New(budget.Options{}), "", slog.Default()) {
 		answers[d.Name()] = httptest.NewRecorder()
 		d.Refuse(answers[d.Name()], httptest.NewRequest(http.MethodGet, "/", nil), asProblem(err))
 	}

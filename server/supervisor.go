@@ -103,14 +103,14 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
 	s.base.MustRegister(budgetMetrics(s.budget)...)
-	from := sources{node: s.gather, queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.brokerForClients}}
+	from := sources{node: s.gather, queues: s.queueMetrics, ready: s.Ready, alarm: s.Alarm, access: httpAccess{c, s.brokerForClients}}
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
 		return nil, errors.Join(err, s.leaveFolder())
 	}
 	var first *node
-	if s.api, err = startAPI(from.access, setup.done, sec, s.budget, version, s.base, s.log); err == nil {
+	if s.api, err = startAPI(from.access, s, setup.done, sec, s.budget, version, s.base, s.log); err == nil {
 		s.amqp, err = startAMQP(from.access, setup.done, sec, s.budget, version, s.base)
 	}
 	if err == nil {
@@ -241,6 +241,9 @@ func (s *Supervisor) Ready(asVoter bool) error {
 	}
 	return err
 }
+
+// Alarm returns why a replica of this node refuses messages, or nil.
+func (s *Supervisor) Alarm() error { return s.check((*node).alarm) }
 
 // ShardsReady returns nil if every shard is open, and has a leader that the node knows.
 func (s *Supervisor) ShardsReady() error { return s.check((*node).shardsReady) }

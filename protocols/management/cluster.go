@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"net"
-	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/health"
@@ -117,18 +115,6 @@ func showNode(c *call) error {
 		return errNotFound
 	}
 	return c.answer(all[c.path["name"]], err)
-}
-
-// checkHealth fails unless every shard has a leader that accepts messages. It sends none.
-func checkHealth(c *call) error {
-	info, err := c.conn.Cluster(c.Context())
-	for _, g := range info.Groups {
-		if why := cmp.Or(g.Fault, strings.Join(g.Alarms, ", ")); why != "" {
-			send(c.w, http.StatusServiceUnavailable, object{"status": "failed", "reason": "messages are refused (" + why + "): see ferry cluster status"})
-			return nil
-		}
-	}
-	return c.answer(object{"status": "ok"}, err)
 }
 
 // eachConnection visits the connections of AMQP clients.

@@ -40,6 +40,9 @@ type Options struct {
 	AMQP    string               // the address on which the node serves AMQP; without a port: none
 	Console string               // the URL of the node's web console; likewise
 	Logger  *slog.Logger         // for the messages that a change of policies deletes
+
+	Node      Node     // for health checks
+	Listeners []string // all addresses of the node; likewise
 }
 
 // Door serves the routes.
@@ -60,11 +63,14 @@ func (*Door) Name() string { return "management" }
 // Owns reports whether a request is for this door. The endpoint of an SQS client may be a path such as /api/sqs.
 func (*Door) Owns(r *http.Request) bool {
 	sqs := r.Header.Get("X-Amz-Target") != "" || r.Header.Get("X-Amz-Date") != ""
-	return !sqs && (strings.HasPrefix(r.URL.Path, prefix) || r.RequestURI == "/" && r.Method == http.MethodGet)
+	return !sqs && (strings.HasPrefix(r.URL.Path, prefix) || isProbe(r))
 }
 
 // Serve answers a request.
 func (d *Door) Serve(w http.ResponseWriter, r *door.Request) {
+	if isProbe(r.HTTP) && d.answerProbe(w, r.HTTP) {
+		return
+	}
 	if r.HTTP.URL.Path == "/" {
 		d.welcome(w, r.HTTP)
 	} else if err := d.serve(w, r); err != nil {

@@ -75,6 +75,8 @@ func TestEveryRouteWorksWithExactlyTheRightsInTheManual(t *testing.T) {
 			admin.send("DELETE " + path)
 			request += somePolicy
 		}
+		port := node.URL[strings.LastIndex(node.URL, ":")+1:]
+		request = strings.NewReplacer("port-listener/N", "port-listener/"+port, "protocol-listener/N", "protocol-listener/http").Replace(request)
 		sendWith := func(rights []need) answer {
 			users++
 			u := access.User{Name: fmt.Sprint("u", users)}

@@ -18,10 +18,18 @@ const (
 	maxARNBytes    = 400
 )
 
-// queueOfRequest returns the queue in the path of a request, or "" for the path /. It refuses all
+// listsByURL reports whether a request is GET /?Action=ListQueues, the usual health check of ElasticMQ. No GET
+// may change anything, because any website can make a browser send it.
+func listsByURL(r *http.Request) bool {
+	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.URL.Path == "/" && r.URL.Query().Get("Action") == "ListQueues"
+}
+
+// queueOfRequest returns the queue in the path of a request, or "" for the path /. It refuses other
 // requests that are not sent as SDKs send them.
 func queueOfRequest(r *http.Request) (string, error) {
 	switch {
+	case listsByURL(r):
+		return "", nil
 	case r.Method != http.MethodPost:
 		return "", wire.UnsupportedOperation.Errorf("SQS requests must use POST, not %.20s; the paths of the HTTP API begin with /v1/", r.Method)
 	case r.URL.RawQuery != "":

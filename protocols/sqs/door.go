@@ -133,7 +133,9 @@ func (c *call) run() (result any, err error) {
 	if err := c.login(body); err != nil {
 		return nil, err
 	}
-	if c.action, err = c.form.Action(c.request.HTTP.Header, body); err != nil {
+	if r := c.request.HTTP; listsByURL(r) {
+		c.action, body = "ListQueues", []byte(r.URL.RawQuery)
+	} else if c.action, err = c.form.Action(c.request.HTTP.Header, body); err != nil {
 		return nil, err
 	}
 	run := actions[c.action]
