@@ -12,11 +12,12 @@ RUN head=$(sed 's/^ref: //' .git/HEAD 2>/dev/null); \
     commit=$({ cat ".git/$head" || grep " $head\$" .git/packed-refs || echo "$head"; } 2>/dev/null | grep -oE '^[0-9a-f]{12}'); \
     CGO_ENABLED=0 go build -buildvcs=false -trimpath -gcflags=all=-dwarf=false -tags slim \
         -ldflags "-s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Commit=$commit" -o /out/ferry ./cmd/ferry && \
-    cp scripts/container/THIRD-PARTY.txt /out/
+    sh scripts/container/root.sh /out/root
 
 # BusyBox has sh, wget and nc, which health checks use.
 FROM ${BASE_IMAGE}
-COPY --from=build /out/ferry /out/THIRD-PARTY.txt /
+COPY --from=build /out/root /
+COPY --from=build /out/ferry /
 ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     FERRY_CONTAINER=true \
     FERRY_DATA=/data \

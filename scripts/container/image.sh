@@ -2,8 +2,8 @@
 # Builds an image without a registry: image.sh ferry|base|go NAME
 #
 #   ferry  the last stage of the Dockerfile, with the program of make static
-#   base   a stand-in for its BASE_IMAGE, from Debian's package busybox-static
-#   go     a stand-in for its GO_IMAGE, from that package and the Go of this machine
+#   base   a stand-in for its BASE_IMAGE, from Debian's packages busybox-static and dash
+#   go     a stand-in for its GO_IMAGE, from those packages and the Go of this machine
 set -eu
 cd "$(dirname "$0")/../.."
 umask 022
@@ -35,6 +35,12 @@ pack_base() {
 	for applet in $($program --list); do
 		[ "$applet" = busybox ] || ln -s busybox "$root/bin/$applet"
 	done
+	# The shell of Debian's BusyBox prefers its own nc to the one in PATH. Neither Docker's BusyBox nor dash does.
+	for file in /bin/dash $(ldd /bin/dash | grep -o '/[^ ]*'); do
+		install -D "$file" "$root$file"
+	done
+	ln -sf dash "$root/bin/sh"
+	[ ! -f /usr/share/doc/dash/copyright ] || install -D -m 644 -t "$root/usr/share/doc/dash" /usr/share/doc/dash/copyright
 	install -d -m 1777 "$root/tmp"
 	install -d "$root/etc" "$root/root"
 	echo root:x:0:0:root:/root:/bin/sh >"$root/etc/passwd"
@@ -87,7 +93,8 @@ ferry)
 		build_base $BASE_IMAGE >/dev/null
 	fi
 	[ -n "${BASE_IMAGE:-}" ] || echo "image: Debian's busybox-static is not available, so Docker pulls BusyBox; BASE_IMAGE=scratch does without a shell"
-	cp scripts/container/THIRD-PARTY.txt build/image/
+	rm -rf build/image/root
+	scripts/container/root.sh build/image/root
 	sed '/^FROM .* AS build$/,/^$/d; s|--from=build ||; s|/out/||g' Dockerfile >build/image/Dockerfile
 	docker build -q --build-arg BASE_IMAGE -t "$name" build/image
 	;;

@@ -137,3 +137,70 @@ prints 200 status_of -u shop:two-chairs "$api/api/whoami"
 prints 401 status_of -u other:wrong "$api/api/whoami"
 prints shop docker exec "$project" ferry user list
 echo "$target: a password in a file closes a new cluster"
+
+# start ARGUMENT...: replaces the single container.
+start() {
+	docker rm -fv "$project" >/dev/null
+	docker run -d --name "$project" -e no_proxy='*' -e http_proxy= "$@" >/dev/null
+}
+
+# checks STATUS: the usual health checks must end with this status. They run at once, because some
+# wait for a leader.
+checks() {
+	# shellcheck disable=SC2016 # for the shell of the container
+	docker exec "$project" sh -fc '
+		for check; do
+			(out=$($check 2>&1); [ $? = "$0" ] || echo "not $0: $check: $out") &
+		done
+		wait' "$1" \
+		'rabbitmq-diagnostics -q ping' 'rabbitmqctl status' 'rabbitmq-diagnostics check_port_connectivity' \
+		'rabbitmq-diagnostics -q check_local_alarms' 'rabbitmq-diagnostics check_port_listener 5672' 'nc -z localhost 5672' \
+		'wget -q --spider http://localhost:15672' 'wget -qO- localhost:15672/health' 'wget -qO- localhost:15672/?Action=ListQueues' \
+		'wget -qO- http://guest:guest@localhost:15672/api/health/checks/alarms' \
+		'wget -qO- http://guest:guest@localhost:15672/api/health/checks/port-listener/5672' >"$work/wrong"
+	if grep . "$work/wrong"; then exit 1; fi
+}
+
+# logs PATTERN: waits for a line in the log of the single container.
+logs() {
+	for _ in $(seq 300); do
+		if docker logs "$project" 2>&1 | grep -q "$1"; then break; fi
+		sleep 0.2
+	done
+	prints "$1" docker logs "$project"
+}
+
+mkdir "$work/missing"
+start --user rabbitmq -v "$work/missing:/etc/rabbitmq/rabbitmq.conf" "$image" rabbitmq-server
+logs 'Server startup complete'
+logs 'rabbitmq.conf is a directory'
+checks 0
+prints open docker exec "$project" nc -vz localhost 9324
+prints 'ferry queue list' docker exec "$project" sh -c '! rabbitmqctl list_queues'
+start -e FERRY_BOOTSTRAP_EXPECT=3 -e FERRY_JOIN=127.0.0.1:7701 -e FERRY_LISTEN=127.0.0.1:7700 -e FERRY_GOSSIP=127.0.0.1:7701 \
+	-e FERRY_API=:15672 -e FERRY_AMQP=:5672 "$image"
+logs msg=started
+checks 1
+echo "$target: the usual health checks pass, and fail on a node that waits for its cluster"
+
+start -e FERRY_DISK_LOW=900000GiB "$image" -Dconfig.file=/opt/elasticmq.conf
+logs 'Server startup complete'
+prints 'alarm disk' docker exec "$project" timeout 60 sh -c 'while rabbitmq-diagnostics check_local_alarms; do sleep 1; done'
+prints 503 docker exec "$project" sh -c 'rabbitmqctl ping && ! wget -qO- localhost:15672/api/health/checks/local-alarms'
+echo "$target: a full disk fails only the checks for alarms"
+
+start -e RABBITMQ_DEFAULT_USER=guest "$image" bash -c 'rabbitmq-plugins enable --offline rabbitmq_management && docker-entrypoint.sh rabbitmq-server'
+logs 'Server startup complete'
+# Other warnings depend on the disk and the load of this machine.
+if docker logs "$project" 2>&1 | grep -E '^Warning|WARN.*(TLS|guest|warning=open)'; then exit 1; fi
+prints administrator docker exec "$project" wget -qO- http://guest:guest@localhost:15672/api/whoami
+
+mkdir "$work/parts"
+cp scripts/container/definitions.json "$work/parts/1.json"
+echo '{"queues": [{"name": "second", "vhost": "/shop", "durable": true}]}' >"$work/parts/2.json"
+echo 'load_definitions = /parts' >"$work/rabbitmq.conf"
+start -v "$work/parts:/parts:ro" -v "$work/rabbitmq.conf:/etc/rabbitmq/rabbitmq.conf:ro" "$image"
+prints ready docker exec "$project" rabbitmqctl await_startup
+prints second docker exec "$project" wget -qO- http://admin:back-office@localhost:15672/api/queues
+docker exec "$project" ferry apply /parts --dry-run >/dev/null
+echo "$target: it starts with RabbitMQ's command, user and directories"

@@ -129,3 +129,29 @@ func TestContainerNamesTheVariablesThatItIgnores(t *testing.T) {
 	require.Contains(t, said.String(), "RABBITMQ_VHOSTS")
 	require.NotContains(t, said.String(), "RABBITMQ_DEFAULT_PASS")
 }
+
+func TestGuestWithoutAPasswordHasRabbitMQs(t *testing.T) {
+	for _, s := range []service{{"RABBITMQ_DEFAULT_USER": "guest"}, {rabbitConf: "default_user = guest"}} {
+		f := s.founding(t)
+		require.NoError(t, cmp.Or(f.Mistake, f.Unused), s)
+		require.Equal(t, "guest:guest", f.Login+":"+f.Password.Reveal(), s)
+		require.False(t, f.UserAtAnyStart, "an open volume stays open")
+	}
+	for _, s := range []service{
+		{"FERRY_USER": "guest"}, {"RABBITMQ_USERNAME": "guest"},
+		{"RABBITMQ_DEFAULT_USER": "guest", "RABBITMQ_DEFAULT_PASS_FILE": "/missing"},
+		{rabbitConf: "default_user = guest\ndefault_pass: other"},
+	} {
+		require.Empty(t, s.founding(t).Login, s)
+		require.Error(t, s.founding(t).Unused, s)
+	}
+}
+
+func TestDirectoriesThatDockerMountsForMissingFilesAreSkipped(t *testing.T) {
+	r := foundingReader{root: t.TempDir(), env: func(string) string { return "" }}
+	require.NoError(t, os.MkdirAll(filepath.Join(r.root, rabbitDefinitions), 0o700))
+	require.Equal(t, rabbitDefinitions, r.read("", true).Definitions, "the only source of users must stop the start")
+	require.NoError(t, os.Mkdir(filepath.Join(r.root, rabbitConf), 0o700))
+	require.Equal(t, config.Founding{}, r.read("", true))
+	require.ElementsMatch(t, []string{rabbitConf, rabbitDefinitions}, r.skipped)
+}

@@ -3,7 +3,9 @@ package cli
 import (
 	"cmp"
 	"io/fs"
+	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,9 +23,9 @@ var (
 	anonymousVolume = regexp.MustCompile(`/[0-9a-f]{64}(/_data)?$`)
 )
 
-// mountWarnings says what FerryMQ does not take from a path.
+// mountWarnings says what FerryMQ does not take from the paths that match a pattern.
 var mountWarnings = []struct{ path, text string }{
-	{"/var/lib/rabbitmq/mnesia", "RabbitMQ's queues, users and messages are not read: see docs/guides/rabbitmq.md to bring them over"},
+	{"/var/lib/rabbitmq/mnesia/*@*", "RabbitMQ's queues, users and messages are not read: see docs/guides/rabbitmq.md to bring them over"},
 	{rabbitConf, "only the default user, the default vhost and the path of the definitions count"},
 	{"/etc/rabbitmq/rabbitmq.config", "it is not read: set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
 	{"/opt/elasticmq.conf", "it is not read: write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
@@ -51,10 +53,16 @@ func (a *app) warnOfIgnored() {
 		}
 	}
 	for _, m := range mountWarnings {
-		if pathExists(m.path) {
-			a.say("Warning: %s: %s.", m.path, m.text)
+		if found, _ := filepath.Glob(m.path); len(found) > 0 && !isEmptyDir(found[0]) {
+			a.say("Warning: %s: %s.", found[0], m.text)
 		}
 	}
+}
+
+// isEmptyDir reports whether a path is what Docker mounts for a file that is missing on the host.
+func isEmptyDir(parts ...string) bool {
+	entries, err := os.ReadDir(filepath.Join(parts...))
+	return err == nil && len(entries) == 0
 }
 
 // keptFolder returns the folder that has the node's data, or else the first that outlasts the container:

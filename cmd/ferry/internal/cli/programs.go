@@ -1,0 +1,274 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ferrymq/ferrymq/server/config"
+)
+
+// This file has the programs of RabbitMQ's image that Compose files call. In our image they are links to
+// ferry, which scripts/container/root.sh makes.
+
+const (
+	startupLimit = 5 * time.Minute // of await_startup
+	startupPoll  = 200 * time.Millisecond
+)
+
+// imageProgram returns the program that a container asks for, by the name of a link or as its command.
+// It returns nil for the commands of ferry.
+func (a *app) imageProgram() func(context.Context) error {
+	words := a.args
+	if !a.inContainer() {
+		return nil
+	}
+	programs := map[string]func(context.Context, []string) error{
+		"rabbitmqctl": a.rabbitmqctl, "rabbitmq-diagnostics": a.rabbitmqctl, "rabbitmq-plugins": a.rabbitmqPlugins,
+		"rabbitmq-server": a.rabbitmqServer, "nc": a.netcat, "sh": execFirst("sh"), "bash": execFirst("bash", "sh"),
+	}
+	if programs[path.Base(a.Program)] != nil {
+		words = append([]string{a.Program}, words...)
+	} else if len(words) > 1 && path.Base(words[0]) == "docker-entrypoint.sh" {
+		words = words[1:]
+	}
+	switch {
+	case len(words) > 0 && strings.HasPrefix(words[0], "-D"):
+		return func(ctx context.Context) error { return a.elasticmq(ctx, words) }
+	case len(words) == 0 || strings.HasPrefix(words[0], "-"):
+		return nil
+	}
+	run := programs[path.Base(words[0])]
+	if run == nil && strings.Contains(words[0], "/") { // a mounted script
+		run = execFirst(words[0])
+	}
+	if run == nil {
+		return nil
+	}
+	return func(ctx context.Context) error { return run(ctx, words[1:]) }
+}
+
+// execFirst returns a function that replaces the process by the first of the programs that exists.
+func execFirst(names ...string) func(context.Context, []string) error {
+	return func(_ context.Context, args []string) (err error) {
+		for _, name := range names {
+			var file string
+			if file, err = exec.LookPath(name); err == nil {
+				err = syscall.Exec(file, append([]string{name}, args...), os.Environ())
+				return fmt.Errorf("run %s: %w; a script must begin with #!/bin/sh", file, err)
+			}
+		}
+		return err
+	}
+}
+
+func (a *app) rabbitmqServer(ctx context.Context, args []string) error {
+	if len(args) > 0 && !slices.Equal(args, []string{"start"}) {
+		return usagef("rabbitmq-server takes no arguments here: use `ferry dev` or `ferry server`, and & in place of -detached")
+	}
+	c := a.container()
+	c.SetContext(ctx)
+	return c.RunE(c, nil)
+}
+
+// elasticmq starts the node of a service whose command has the Java properties of ElasticMQ.
+func (a *app) elasticmq(ctx context.Context, properties []string) error {
+	for _, p := range properties {
+		if name, _, _ := strings.Cut(p, "="); p != "-Dconfig.file=/opt/elasticmq.conf" {
+			return usagef("%.80s is not read: remove it, and mount ElasticMQ's settings at /opt/elasticmq.conf", name)
+		}
+	}
+	return a.rabbitmqServer(ctx, nil)
+}
+
+// builtInPlugins says what FerryMQ has in place of a plugin.
+var builtInPlugins = map[string]string{
+	"rabbitmq_management":               "the management API and the console are built in",
+	"rabbitmq_management_agent":         "the management API is built in",
+	"rabbitmq_consistent_hash_exchange": "this exchange type is built in",
+	"rabbitmq_delayed_message_exchange": "this exchange type is built in",
+	"rabbitmq_prometheus":               "metrics are built in, but with other names and on the port of " + httpVariable,
+}
+
+func (a *app) rabbitmqPlugins(_ context.Context, args []string) error {
+	args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, "-") })
+	if len(args) < 2 || args[0] != "enable" {
+		return usagef("FerryMQ has no plugins: remove this command, and see `ferry help`")
+	}
+	for _, name := range args[1:] {
+		if builtInPlugins[name] == "" {
+			return usagef("FerryMQ has nothing in place of the plugin %.80q: remove it if your programs do not need it", name)
+		}
+		a.say("%s: %s.", name, builtInPlugins[name])
+	}
+	return nil
+}
+
+// rabbitCheck is a subcommand that fails unless the node is ready.
+type rabbitCheck struct {
+	passed string // is printed; scripts search for some of these words
+	query  string // of /readyz
+	waits  bool
+	dials  bool // its argument is a port or a protocol
+}
+
+var rabbitChecks = map[string]rabbitCheck{
+	"ping":                    {passed: "Ping succeeded"},
+	"status":                  {},
+	"cluster_status":          {},
+	"is_running":              {},
+	"check_running":           {passed: "FerryMQ is fully booted and running"},
+	"check_virtual_hosts":     {},
+	"check_port_connectivity": {}, // a node that cannot open one of its ports does not start
+	"check_port_listener":     {dials: true},
+	"check_protocol_listener": {dials: true},
+	"check_alarms":            {query: "?alarms"},
+	"check_local_alarms":      {query: "?alarms"},
+	"node_health_check":       {query: "?alarms", passed: "Health check passed"},
+	"await_startup":           {waits: true},
+	"wait":                    {waits: true},
+}
+
+// ferryCommands has the command to use for a subcommand that contains a word. The first match counts.
+var ferryCommands = []struct{ words, command string }{
+	{"add_user", "user add"}, {"delete_user", "user remove"}, {"password", "user password"},
+	{"list_user list_permissions", "user list"}, {"clear_permissions", "user revoke"},
+	{"permissions user_tags", "user grant"}, {"limits", "user limit"}, {"authenticate", "whoami"},
+	{"list_vhosts policies export_definitions", "export"}, {"vhost definitions", "apply"},
+	{"clear_policy clear_operator_policy", "policy delete"}, {"policy", "policy set"},
+	{"purge_queue", "queue purge"}, {"delete_queue", "queue delete"}, {"queue", "queue list"},
+	{"exchanges", "exchange list"}, {"bindings", "exchange bindings"}, {"consumers", "consumer list"},
+	{"close_", "connection close"}, {"connections channels", "connection list"},
+	{"join_cluster environment listeners", "server"}, {"forget_cluster_node", "cluster remove"},
+	{"alarms memory nodes report", "cluster status"}, {"version", "version"}, {"check", "health"},
+}
+
+func refuseRabbitCommand(name string) error {
+	command := "help"
+	for _, c := range ferryCommands {
+		if slices.ContainsFunc(strings.Fields(c.words), func(word string) bool { return strings.Contains(name, word) }) {
+			command = c.command
+			break
+		}
+	}
+	return usagef("this is FerryMQ, which has the health checks of RabbitMQ's tools, but not %.40q: use `ferry %s`", name, command)
+}
+
+// rabbitmqctl also serves as rabbitmq-diagnostics.
+func (a *app) rabbitmqctl(ctx context.Context, args []string) error {
+	f := programFlags("quiet", "silent", "longnames")
+	node, seconds := f.StringP("node", "n", "", ""), f.Uint32P("timeout", "t", 0, "")
+	f.StringP("vhost", "p", "", "")
+	f.StringP("pid", "P", "", "")
+	f.String("erlang-cookie", "", "")
+	err := f.Parse(args)
+	check, known := rabbitChecks[f.Arg(0)]
+	switch {
+	case !known && (err == nil || f.NArg() > 0):
+		return refuseRabbitCommand(cmp.Or(f.Arg(0), "help"))
+	case err != nil:
+		return usagef("%v: this is FerryMQ, so use `ferry health` or `ferry cluster status`", err)
+	case f.NArg() > 2, f.Arg(0) != "wait" && check.dials != (f.NArg() == 2):
+		return usagef("%s: wrong number of arguments; && and | need CMD-SHELL", f.Arg(0))
+	}
+	limit := defaultTimeout
+	if check.waits {
+		limit = startupLimit
+	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(*seconds)*time.Second, limit))
+	defer cancel()
+	_, host, _ := strings.Cut(*node, "@")
+	err = a.checkNode(ctx, host, check.query)
+	for err != nil && check.waits && ctx.Err() == nil {
+		select {
+		case <-time.After(startupPoll):
+			err = a.checkNode(ctx, host, check.query)
+		case <-ctx.Done():
+		}
+	}
+	if err == nil && check.dials {
+		_, err = dialPort(ctx, cmp.Or(host, "localhost"), a.portOf(f.Arg(1)))
+	}
+	if err != nil {
+		return errors.New(err.Error()) // not wrapped, so that the exit code is 1 for every error
+	}
+	_, err = fmt.Fprintln(a.Out, cmp.Or(check.passed, "FerryMQ is ready: `ferry cluster status` has the details"))
+	return err
+}
+
+// programFlags returns a set with switches that have no effect. Each also has its first letter as a name.
+func programFlags(switches ...string) *pflag.FlagSet {
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.SetOutput(io.Discard)
+	for _, name := range switches {
+		f.BoolP(name, name[:1], false, "")
+	}
+	return f
+}
+
+// checkNode asks /readyz of the container's node, or at the same port of another host.
+func (a *app) checkNode(ctx context.Context, host, query string) error {
+	addr, err := config.LocalAddr(a.env(httpVariable, config.Default().HTTP))
+	if err != nil {
+		return fmt.Errorf("health checks need an address in %s: %w", httpVariable, err)
+	}
+	own, port, _ := net.SplitHostPort(addr)
+	_, err = askReady(ctx, "http://"+net.JoinHostPort(cmp.Or(host, own), port)+"/readyz"+query)
+	return err
+}
+
+// portOf returns the port of a protocol. It returns any other word as it is.
+func (a *app) portOf(word string) string {
+	addrs := map[string]string{"amqp": a.env("FERRY_AMQP", ":5672"), "http": a.env("FERRY_API", ":15672")}
+	_, port, _ := net.SplitHostPort(addrs[word])
+	return cmp.Or(port, word)
+}
+
+// dialPort connects to a port, and reports whether it is one of this machine.
+func dialPort(ctx context.Context, host, port string) (local bool, _ error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, port))
+	if err != nil {
+		return false, err
+	}
+	to := conn.RemoteAddr().(*net.TCPAddr).IP
+	return to.IsLoopback() || to.Equal(conn.LocalAddr().(*net.TCPAddr).IP), conn.Close()
+}
+
+// netcat runs `nc -z HOST PORT`, and leaves all other uses to BusyBox. Not every BusyBox has -z. And an open
+// port proves too little, because a node listens before it is ready, so that early clients wait.
+func (a *app) netcat(ctx context.Context, args []string) error {
+	f := programFlags("zero", "verbose", "numeric")
+	seconds := f.Uint32P("wait", "w", 0, "")
+	if f.Parse(args) != nil || !f.Changed("zero") || f.NArg() != 2 {
+		return execFirst("/bin/nc", "/usr/bin/nc")(ctx, args)
+	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(*seconds)*time.Second, defaultTimeout))
+	defer cancel()
+	local, err := dialPort(ctx, f.Arg(0), f.Arg(1))
+	if local && a.env(httpVariable, "") != config.HTTPOff {
+		err = a.checkNode(ctx, "", "")
+		if e, ok := errors.AsType[*url.Error](err); ok && !e.Timeout() {
+			err = nil // no node runs here, so the port is another program's
+		}
+	}
+	if err != nil {
+		return errors.New(err.Error()) // for the exit code 1
+	}
+	if f.Changed("verbose") {
+		a.say("%s %s open", f.Arg(0), f.Arg(1))
+	}
+	return nil
+}

@@ -1,0 +1,20 @@
+#!/bin/sh
+# Writes the files that the image has besides ferry and its base: root.sh DIRECTORY
+# The last stage of the Dockerfile only copies them, so that it needs no shell.
+set -eu
+umask 022
+root=${1:?usage: $0 DIRECTORY}
+mkdir -p "$root"
+cp "$(dirname "$0")/THIRD-PARTY.txt" "$root"
+cd "$root"
+
+# As in RabbitMQ's image, a container may run as any user.
+mkdir -p data var/lib/rabbitmq etc/rabbitmq/conf.d usr/local/bin
+chmod 1777 data var/lib/rabbitmq
+printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh nobody:x:65534:65534::/:/bin/false >etc/passwd
+printf '%s\n' root:x:0: rabbitmq:x:999: nobody:x:65534: nogroup:x:65534: >etc/group
+
+# See cmd/ferry/internal/cli/programs.go.
+for program in docker-entrypoint.sh nc rabbitmq-diagnostics rabbitmq-plugins rabbitmq-server rabbitmqctl; do
+	ln -sf /ferry "usr/local/bin/$program"
+done
