@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/fsm/feed"
+	"github.com/ferrymq/ferrymq/internal/feed"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"

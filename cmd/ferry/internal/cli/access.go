@@ -9,11 +9,11 @@ import (
 	"io"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/guard"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -43,14 +43,14 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 	var old access.Document
 	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
 		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
-			guarded := hasAdministrator(d) && !a.forceAccess && conn.User() != access.AdminUser
+			guarded := guard.HasAdministrator(d, nil) && !a.forceAccess && conn.User() != access.AdminUser
 			before := d.Encode()
 			old.Users = slices.Clone(d.Users)
 			if err := change(d); err != nil {
 				return err
 			}
 			var lockout, stops error // --force permits both, so the user must see both
-			if guarded && !hasAdministrator(d) {
+			if guarded && !guard.HasAdministrator(d, nil) {
 				lockout = fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
 					"use admin.cred, first add a user with --admin, or give --force", client.ErrInUse)
 			}
@@ -70,12 +70,16 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 	return now, err
 }
 
-// hasAdministrator reports whether an administrator can log in without a certificate.
-func hasAdministrator(d *access.Document) bool {
-	valid := func(t access.Token) bool { return !t.Expired(time.Now()) }
-	return slices.ContainsFunc(d.Users, func(u access.User) bool {
-		return u.Admin && (u.Name == access.AnonymousUser || slices.ContainsFunc(u.Tokens, valid))
-	})
+// checkOwners returns client.ErrInUse with all that a change of the users would stop.
+func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
+	stops, note, err := guard.Stops(ctx, conn, before, after)
+	if note != "" {
+		a.say("%s", note)
+	}
+	if stops != "" {
+		return fmt.Errorf("%w: %sto stop them, give --force", client.ErrInUse, stops)
+	}
+	return err
 }
 
 func (a *app) accessShow() *cobra.Command {

@@ -1,54 +1,68 @@
-package cli
+// Package guard finds the harm that a change of the users would do: it may leave no administrator, or stop
+// something that a user owns. The package changes nothing, and its callers word the refusal.
+package guard
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/fsm/feed"
+	"github.com/ferrymq/ferrymq/internal/feed"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets, bindings and schedules
-// that a change of the users would stop. A shard that does not answer must not prevent a revocation.
-func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) (err error) {
+// versionLastingPolicies is the machine version from which policies outlive their authors.
+const versionLastingPolicies = 5
+
+// HasAdministrator reports whether an administrator can log in without a certificate: with a token, one of
+// the passwords, or no credentials.
+func HasAdministrator(d *access.Document, passwords []access.Password) bool {
+	valid := func(t access.Token) bool { return !t.Expired(time.Now()) }
+	return slices.ContainsFunc(d.Users, func(u access.User) bool {
+		logsIn := func(p access.Password) bool { return p.User == u.Name && p.Scope != access.ScopeAMQP }
+		return u.Admin && (u.Name == access.AnonymousUser || slices.ContainsFunc(u.Tokens, valid) || slices.ContainsFunc(passwords, logsIn))
+	})
+}
+
+// Stops returns lines that name the subscriptions, dead-letter targets, bindings and schedules that a change
+// of the users would stop, or "". before is the encoded document. A shard that does not answer must not prevent
+// a revocation, so it only gives a note.
+func Stops(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) (stops, note string, err error) {
 	c := ownerCheck{conn: conn, owned: map[string]bool{}}
 	if c.old, err = access.Compile(1, before); err != nil {
-		return err
+		return "", "", err
 	}
 	if c.next, err = access.Compile(2, after.Encode()); err != nil {
-		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
+		return "", "", fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
 	if users, _ := c.next.Revoked(c.old); len(users) == 0 {
-		return nil
+		return "", "", nil
 	}
 	c.succession = feed.NewSuccession(c.old, c.next, lastingPolicies(ctx, conn))
 	if err := c.queues(ctx); err != nil {
-		return err
+		return "", "", err
 	}
 	for _, err := range []error{c.exchanges(ctx), c.schedules(ctx)} {
 		if err != nil && !errors.Is(err, client.ErrUnsupported) { // there are none before machine version 3
-			return err
+			return "", "", err
 		}
 	}
 	if len(c.unchecked) > 0 {
-		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets, bindings and schedules.", strings.Join(c.unchecked, ", "))
+		note = fmt.Sprintf("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets, bindings and schedules.", strings.Join(c.unchecked, ", "))
 	}
-	if text := c.warning.Text("would stop and"); text != "" {
-		return fmt.Errorf("%w: %sto stop them, give --force", client.ErrInUse, text)
-	}
-	return nil
+	return c.warning.Text("would stop and"), note, nil
 }
 
 // lastingPolicies returns the policies if the cluster lets them outlive their authors. After an error it
 // returns none, so that their feeds are named too.
 func lastingPolicies(ctx context.Context, conn *client.Conn) []access.Policy {
 	x, err := conn.Extras(ctx)
-	if err != nil || len(x.Policies) == 0 || conn.RequireMachineVersion(ctx, int(command.VersionEnforcedPolicies)) != nil {
+	if err != nil || len(x.Policies) == 0 || conn.RequireMachineVersion(ctx, versionLastingPolicies) != nil {
 		return nil
 	}
 	return x.Policies

@@ -4,8 +4,6 @@
 // Each of these feeds puts messages somewhere with the rights of its owner, and stops while the owner
 // lacks one. The package has no state. Results of the state machine depend on Stops and Succession, so a change
 // of these needs a new machine version.
-//
-// The package is part of the server and no library for users: its names may change.
 package feed
 
 import (
