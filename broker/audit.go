@@ -79,6 +79,7 @@ func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
 var controlOps = map[string]string{
 	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
 	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change", transport.ControlSetExtras: "access change",
+	transport.ControlSetUsers:        "access change",
 	transport.ControlSetCertificates: "user certificates", transport.ControlAWSKeys: "user aws-keys",
 	transport.ControlCreateShard: "shard create", transport.ControlDeleteShard: "shard delete", transport.ControlSetReplicas: "shard update",
 	transport.ControlAssign: "shard assign", transport.ControlUnassign: "shard unassign",
@@ -157,11 +158,11 @@ func (c *conn) auditControl(m *transport.Control, before fsm.Catalog, reply []by
 	switch m.Kind {
 	case "find-server": // only reads
 		return
-	case transport.ControlSetAccess, transport.ControlSetExtras:
+	case transport.ControlSetAccess, transport.ControlSetExtras, transport.ControlSetUsers:
 		if err != nil {
 			reply = m.Body
 		}
-		e.Name, e.Detail = describeChange(before.Access.Rules, reply)
+		e.Name, e.Detail = describeChange(before.Access.Rules, m.Kind, reply)
 	case transport.ControlSetCertificates:
 		var q transport.UserCertificates
 		if q.Decode(m.Body) == nil && access.CheckUserName(q.User) == nil {

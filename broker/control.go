@@ -57,7 +57,7 @@ func control(ctx context.Context, c *conn, r rights, m *transport.Control) (tran
 		return awsKeys(&b.o, &c.caller, r.rules)
 	case transport.ControlCloseConnection:
 		return transport.QueryReply{}, closeConnection(ctx, b, m)
-	case transport.ControlSetAccess, transport.ControlSetExtras, transport.ControlSetCertificates:
+	case transport.ControlSetAccess, transport.ControlSetExtras, transport.ControlSetUsers, transport.ControlSetCertificates:
 		return changeUsers(ctx, b.comparer, m.Kind, m.Body)
 	}
 	return b.o.Admin.Control(ctx, *m)

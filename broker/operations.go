@@ -113,7 +113,7 @@ var operations = []operation{
 	},
 	{
 		op: transport.OpQueuePurge, kind: command.KindQueuePurge, decode: decodeQueuePurge, forward: anyNode,
-		right: onName(access.Manage), audit: always,
+		right: onName(access.Purge), audit: always,
 		event: as(func(x *command.QueuePurge) AuditEvent {
 			if x.Taken {
 				return AuditEvent{Op: "queue purge", Name: x.Queue, Detail: "with taken messages"}
@@ -188,7 +188,7 @@ var operations = []operation{
 	},
 	{
 		op: transport.OpExchangeDelete, kind: command.KindExchangeDelete, decode: decodeExchangeDelete, forward: anyNode,
-		right: onName(access.Manage), audit: always,
+		right: onName(access.Declare), audit: always,
 		event: as(func(x *command.ExchangeDelete) AuditEvent { return AuditEvent{Op: "exchange delete", Name: x.Name} }),
 	},
 	{

@@ -51,6 +51,9 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	transport.ControlSetExtras: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return onChangeUsers(ctx, b.comparer, transport.ControlSetExtras, body)
 	},
+	transport.ControlSetUsers: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return onChangeUsers(ctx, b.comparer, transport.ControlSetUsers, body)
+	},
 	transport.ControlSetCertificates: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return onChangeUsers(ctx, b.comparer, transport.ControlSetCertificates, body)
 	},

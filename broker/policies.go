@@ -17,7 +17,7 @@ import (
 // policyOf returns the policy for a name and the labels of a command. If it cannot tell, there is none.
 func (in *intake) policyOf(name string, labels []api.Label, isExchange bool) policy.Choice {
 	r := in.c.rights
-	if len(r.rules.Extras().Policies) == 0 || !r.may(access.Manage, name) || in.require(command.VersionPolicies, "a policy") != nil {
+	if len(r.rules.Extras().Policies) == 0 || !r.may(access.Declare, name) || in.require(command.VersionPolicies, "a policy") != nil {
 		return policy.Choice{}
 	}
 	c, _ := policy.ForLabels(r.rules.Extras(), name, policy.LabelMap(labels), isExchange)
@@ -31,7 +31,7 @@ func (in *intake) policyOf(name string, labels []api.Label, isExchange bool) pol
 // programs, to which no policy applies. These programs cannot log in with a password.
 func (in *intake) escapes(queue string, labels []api.Label) string {
 	r := in.c.rights
-	if r.user.Admin || len(r.rules.Extras().Policies) == 0 || !r.may(access.Manage, queue) || in.require(command.VersionEnforcedPolicies, "a policy") != nil {
+	if r.user.Admin || len(r.rules.Extras().Policies) == 0 || !r.may(access.Declare, queue) || in.require(command.VersionEnforcedPolicies, "a policy") != nil {
 		return ""
 	}
 	d := policy.ReadLabels(queue, policy.LabelMap(labels))

@@ -77,9 +77,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 
 func (r rights) checkQueueCreate(x *command.QueueCreate) string {
 	if x.PolicyOwner != "" {
-		return r.need(x.Queue, access.Manage)
+		return r.need(x.Queue, access.Declare)
 	}
-	return r.checkOptions(x.Queue, &x.Options)
+	return cmp.Or(r.need(x.Queue, access.Declare), r.checkDeadLetters(x.Queue, &x.Options))
 }
 
 func (r rights) checkQueueOptions(x *command.QueueOptions) string {
@@ -96,13 +96,16 @@ func (r rights) checkQueueChange(x *command.QueueChange) string {
 	return r.checkOptions(x.Queue, &x.Change.Options.Set)
 }
 
-// checkOptions needs the rights of a move for a dead-letter target. With manage alone, a user could
-// divert messages to a queue that the user may read.
 func (r rights) checkOptions(queue string, o *api.QueueOptions) string {
-	why := r.need(queue, access.Manage)
-	if route := o.Rules.DeadLetterRoute; why == "" && route.Set {
+	return cmp.Or(r.need(queue, access.Manage), r.checkDeadLetters(queue, o))
+}
+
+// checkDeadLetters needs the rights of a move for a dead-letter target. With manage alone, a user could
+// divert messages to a queue that the user may read.
+func (r rights) checkDeadLetters(queue string, o *api.QueueOptions) (why string) {
+	if route := o.Rules.DeadLetterRoute; route.Set {
 		if why = r.need(queue, access.Consume); why == "" && route.Exchange != "" {
-			why = r.need(route.Exchange, access.Publish)
+			why = r.need(route.Exchange, access.ToExchange)
 		}
 		if why != "" {
 			why += ", which a dead-letter exchange needs"
@@ -121,7 +124,7 @@ func (r rights) checkQueueDelete(x *command.QueueDelete) string {
 	if x.Force {
 		return r.need("", access.Admin)
 	}
-	return r.need(x.Queue, access.Manage)
+	return r.need(x.Queue, access.Declare)
 }
 
 func (r rights) checkMove(from, to string) string {

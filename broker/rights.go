@@ -44,7 +44,7 @@ func (r rights) need(name string, verbs ...access.Verb) string {
 		case verb == access.Any:
 			return fmt.Sprintf("user %s has no right on %.200q", r.user.Name, name)
 		default:
-			return fmt.Sprintf("user %s lacks the right %v on %.200q", r.user.Name, verb, name)
+			return fmt.Sprintf("user %s lacks the right %v on %.200q", r.user.Name, verb.Whole(), name)
 		}
 	}
 	return ""
@@ -224,7 +224,7 @@ func (r rights) checkControl(m *transport.Control) string {
 	}
 	var place transport.NamePlacement
 	if m.Kind == transport.ControlPlaceName && transport.Unmarshal(m.Body, &place) == nil && !strings.ContainsAny(place.Name, "*>") {
-		return r.need(place.Name, access.Manage)
+		return r.need(place.Name, access.Declare)
 	}
 	return r.need("", access.Admin)
 }

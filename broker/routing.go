@@ -71,10 +71,10 @@ func checkRouted(r rights, messages []byte, count uint32) string {
 
 func checkAddress(r rights, a *routed.Address) string {
 	if a.Exchange != "" {
-		return r.need(a.Exchange, access.Publish)
+		return r.need(a.Exchange, access.ToExchange)
 	}
 	for _, queue := range a.Keys {
-		if why := r.need(queue, access.Publish); why != "" && queue != "" {
+		if why := r.need(queue, access.ToQueue); why != "" && queue != "" {
 			return why
 		}
 	}

@@ -33,6 +33,7 @@ var userControls = map[string]struct {
 }{
 	transport.ControlSetAccess:       {"users need", command.VersionUsers, parseAccessSet},
 	transport.ControlSetExtras:       {"passwords, vhosts, policies and the pattern " + access.DefaultVhost + " need", command.VersionExtras, parseExtrasSet},
+	transport.ControlSetUsers:        {"prefixes, parts of rights and RabbitMQ's permissions need", access.VersionParts, parseUsersSet},
 	transport.ControlSetCertificates: {"refusing and allowing certificates needs", command.VersionCertificates, parseCertificates},
 }
 
@@ -65,6 +66,14 @@ func parseExtrasSet(body []byte) (command.Command, error) {
 	return &command.AccessSet{Revision: m.Revision, Document: m.Document, Extras: extras.Encode()}, nil
 }
 
+func parseUsersSet(body []byte) (command.Command, error) {
+	c, err := parseExtrasSet(body)
+	if set, ok := c.(*command.AccessSet); ok {
+		set.Whole = true
+	}
+	return c, err
+}
+
 func parseCertificates(body []byte) (command.Command, error) {
 	var m transport.UserCertificates
 	if err := m.Decode(body); err != nil {
@@ -86,8 +95,11 @@ func readAccess(n *nodeRules) transport.QueryReply {
 	if rules.Extended() {
 		body.FullRevision, body.Extras = rules.Revision(), rules.Extras().Encode()
 	}
-	if !bytes.Equal(body.Document, rules.Text()) {
-		body.FullDocument = rules.Text()
+	if text := rules.TextFor(access.VersionDefaultVhost); !bytes.Equal(body.Document, text) {
+		body.FullDocument = text
+	}
+	if rules.Version() >= access.VersionParts {
+		body.PartsDocument = rules.Text()
 	}
 	return transport.QueryReply{Stale: true, Index: indexOf(n.shards.main.group), Body: body.AppendTo(nil)}
 }
@@ -174,8 +186,8 @@ func awaitUsersVersion(ctx context.Context, n *comparer, kind string) error {
 	return transport.Errorf(api.CodeUnsupported, "%s machine version %d (%s)", needs.what, needs.version, note)
 }
 
-// describeChange returns the users that the request or reply of a "set-access" or "set-extras" changes, and how.
-func describeChange(old *access.Rules, body []byte) (names, detail string) {
+// describeChange returns the users that the request or reply of a "set-access", "set-extras" or "set-users" changes, and how.
+func describeChange(old *access.Rules, kind string, body []byte) (names, detail string) {
 	var m transport.AccessDocument
 	if m.Decode(body) != nil {
 		return "", ""
@@ -184,6 +196,8 @@ func describeChange(old *access.Rules, body []byte) (names, detail string) {
 		m.Document = old.CompleteText(m.Document)
 	} else if len(m.Document) == 0 {
 		m.Document = old.Text()
+	} else if kind == transport.ControlSetExtras {
+		m.Document = old.CompleteTextOf(access.VersionDefaultVhost, m.Document)
 	}
 	next, err := access.Compile(m.Revision, m.Document)
 	if err != nil {

@@ -36,7 +36,9 @@ func (c *Conn) readAccess(ctx context.Context, opts []ReadOption) (a Access, rev
 	if err := c.query(ctx, op, transport.Query{Kind: transport.QueryAccess}, &reply, opts); err != nil {
 		return Access{}, 0, olderNode(err, op)
 	}
-	if len(reply.FullDocument) > 0 {
+	if len(reply.PartsDocument) > 0 {
+		reply.Document = reply.PartsDocument
+	} else if len(reply.FullDocument) > 0 {
 		reply.Document = reply.FullDocument
 	}
 	a = Access{Revision: reply.Revision, CertificatesRefused: reply.CertificatesRefused}
@@ -100,7 +102,7 @@ func (c *Conn) changeAccess(ctx context.Context, startUsers bool, change func(*a
 		if err != nil {
 			return Access{}, err
 		}
-		users, extras, hadPattern := a.Encode(), a.Extras.Encode(), a.UsesDefaultVhost()
+		users, extras, hadVersion := a.Encode(), a.Extras.Encode(), a.Version()
 		wasOpen := a.onlyAnonymous()
 		if err := a.edit(cmp.Or(c.User(), access.AnonymousUser), change); err != nil {
 			return Access{}, err
@@ -108,12 +110,12 @@ func (c *Conn) changeAccess(ctx context.Context, startUsers bool, change func(*a
 		if wasOpen && !a.onlyAnonymous() {
 			c.listUsedVhosts(ctx, &a.Extras)
 		}
-		m := transport.AccessDocument{Revision: revision}
+		m := accessChange{transport.AccessDocument{Revision: revision}, access.VersionFirst}
 		if text := a.Encode(); startUsers && a.Revision == 0 || !bytes.Equal(users, text) {
-			m.Document = text
+			m.Document, m.version = text, max(hadVersion, a.Version())
 		}
-		if data := a.Extras.Encode(); !bytes.Equal(extras, data) || m.Document != nil && (hadPattern || a.UsesDefaultVhost()) {
-			m.Extras = data
+		if data := a.Extras.Encode(); !bytes.Equal(extras, data) || m.version > access.VersionFirst {
+			m.Extras, m.version = data, max(m.version, access.VersionDefaultVhost)
 		}
 		if m.Document == nil && m.Extras == nil {
 			return a, nil
@@ -122,6 +124,12 @@ func (c *Conn) changeAccess(ctx context.Context, startUsers bool, change func(*a
 			return a, err
 		}
 	}
+}
+
+// accessChange is a change of the users with the machine version that it needs.
+type accessChange struct {
+	transport.AccessDocument
+	version int
 }
 
 // edit calls change, and completes and checks its result.
@@ -147,7 +155,7 @@ func (a *Access) edit(caller string, change func(*access.Document, *access.Extra
 
 // storeAccess sends the change m, whose result is a, and returns the new users. After a lost answer it
 // reads the outcome, because a new token would be lost with an unknown one.
-func (c *Conn) storeAccess(ctx context.Context, a Access, m transport.AccessDocument) (Access, error) {
+func (c *Conn) storeAccess(ctx context.Context, a Access, m accessChange) (Access, error) {
 	stored, unknown := c.sendAccess(ctx, a, m)
 	if !errors.Is(unknown, ErrUnknownOutcome) {
 		return stored, unknown
@@ -185,14 +193,16 @@ func (c *Conn) shardsBehind(ctx context.Context, unknown error) error {
 		"the change is applied there as soon as a leader learns of it, see ferry cluster status", strings.Join(behind, ", "))
 }
 
-func (c *Conn) sendAccess(ctx context.Context, a Access, d transport.AccessDocument) (Access, error) {
+func (c *Conn) sendAccess(ctx context.Context, a Access, d accessChange) (Access, error) {
 	op, kind := opChangeUsers, transport.ControlSetAccess
-	if d.Extras != nil {
+	if d.version >= access.VersionParts {
+		kind = transport.ControlSetUsers
+	} else if d.Extras != nil {
 		op, kind = "change users, vhosts or policies", transport.ControlSetExtras
 	}
 	payload, err := c.askControl(ctx, op, transport.Control{Kind: kind, Body: d.AppendTo(nil)}, false)
 	if errors.Is(err, ErrUnsupported) && d.Extras != nil && strings.Contains(err.Error(), string(kind)) { // it does not know the kind
-		return Access{}, errorf(api.CodeUnsupported, op, "", "a node runs an older build, and this needs machine version 4: upgrade all nodes")
+		return Access{}, errorf(api.CodeUnsupported, op, "", "a node runs an older build, and this needs machine version %d: upgrade all nodes", d.version)
 	} else if err != nil {
 		return Access{}, err
 	}

@@ -40,7 +40,7 @@ func TestOlderNodeRefusesExtrasWithAdvice(t *testing.T) {
 			}
 			return f.Op == transport.OpControl
 		})
-		_, err := conn.sendAccess(t.Context(), Access{}, transport.AccessDocument{Extras: []byte{0}})
+		_, err := conn.sendAccess(t.Context(), Access{}, accessChange{transport.AccessDocument{Extras: []byte{0}}, 4})
 		require.ErrorIs(t, err, ErrUnsupported)
 		require.ErrorContains(t, err, "upgrade all nodes")
 	})

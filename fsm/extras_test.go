@@ -75,3 +75,20 @@ func TestRemovedPasswordIsARevocation(t *testing.T) {
 	d.ok(&command.AccessSet{Revision: 1, Extras: new(access.Extras).Encode()})
 	require.EqualValues(t, 2, d.s.Access().Revoked)
 }
+
+func TestPartsOfRightsNeedVersion5AndSurviveOlderClients(t *testing.T) {
+	const parts = `{"users":[{"name":"u","manage":["a","/>","b**","bind:c"],"rabbitmq":{"tags":["t"]}}]}`
+	d, extras := newExtrasDriver(t), new(access.Extras).Encode()
+	require.Equal(t, api.CodeInvalid, d.code(&command.AccessSet{Document: []byte(parts), Extras: extras}))
+	d.ok(&command.SetVersion{Version: access.VersionParts})
+	d.ok(&command.AccessSet{Document: []byte(parts), Extras: extras, Whole: true})
+
+	older := d.savedRules().TextFor(access.VersionDefaultVhost)
+	require.JSONEq(t, `{"users":[{"name":"u","manage":["a","/>"]}]}`, string(older))
+	d.ok(&command.AccessSet{Revision: 1, Document: older, Extras: extras})
+	d.ok(&command.AccessSet{Revision: 2, Document: d.savedRules().TextForOldClients()})
+	require.JSONEq(t, parts, string(d.savedRules().Text()))
+
+	d.ok(&command.AccessSet{Revision: 3, Document: older, Extras: extras, Whole: true})
+	require.Equal(t, older, d.savedRules().Text())
+}

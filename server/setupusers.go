@@ -167,8 +167,8 @@ type firstUsers struct {
 	notes   []string
 }
 
-func (s *setup) makeFirstUsers() (first firstUsers, err error) {
-	if _, first.notes, err = s.file.AddUsers(&first.Document, &first.secrets); err != nil {
+func (s *setup) makeFirstUsers(machineVersion int) (first firstUsers, err error) {
+	if _, first.notes, err = s.file.ForMachineVersion(machineVersion).AddUsers(&first.Document, &first.secrets); err != nil {
 		return first, err
 	}
 	if f := s.conf.Founding; f.Login != "" && first.secrets.Password(f.Login) == nil && !s.leftoverGuest() { // as in RabbitMQ, the file wins
@@ -193,6 +193,11 @@ func (s *setup) makeFirstUsers() (first firstUsers, err error) {
 // no crash leaves a cluster that has these users open.
 func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 	first, err := s.firstUsers()
+	if err == nil && first.Version() >= access.VersionParts {
+		if err = conn.RequireMachineVersion(ctx, access.VersionParts); errors.Is(err, client.ErrUnsupported) {
+			first, err = s.makeFirstUsers(access.VersionDefaultVhost)
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,9 @@ const (
 	// access.DefaultVhost. Its Revision is a FullRevision. Without a Document, the users stay.
 	ControlSetExtras = "set-extras" // AccessDocument -> AccessDocument
 
+	// ControlSetUsers is like ControlSetExtras, but can also take away all that access.VersionParts has added.
+	ControlSetUsers = "set-users" // AccessDocument -> AccessDocument
+
 	// ControlSetCertificates allows or refuses the certificates of a user.
 	ControlSetCertificates = "set-certificates" // UserCertificates -> nothing
 
@@ -41,6 +44,8 @@ type AccessDocument struct {
 	// has patterns that Document leaves out for older clients. Only replies to QueryAccess have them.
 	FullRevision uint64
 	FullDocument []byte
+	// PartsDocument is set if it has additions of access.VersionParts, which both others leave out.
+	PartsDocument []byte
 }
 
 func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }

@@ -36,6 +36,8 @@ type Result struct {
 	Losses  []string `json:"-"`     // the notes about updates that may delete messages
 
 	LeftOut int `json:"left_out,omitempty"` // the length of Document.LeftOut
+	// Narrower counts the users that get fewer rights than in RabbitMQ. Notes names them.
+	Narrower int `json:"narrower,omitempty"`
 }
 
 // Change is the creation, update or deletion of one definition.
@@ -101,7 +103,7 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 		return result, err
 	}
 	result.Notes, result.Losses = append(result.Notes, p.notes...), p.losses
-	if !o.DryRun {
+	if result.Narrower = p.narrower; !o.DryRun {
 		err = run(ctx, p.phases[:])
 	}
 	result.Changes = append(result.Changes, p.changes()...)

@@ -58,6 +58,8 @@ type plan struct {
 
 	mistakes
 	denied bool // a mistake is a missing right
+
+	narrower int // see Result.Narrower
 }
 
 // newPlan compares a cluster with a document that has passed check.

@@ -3,6 +3,7 @@ package definitions
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strconv"
 	"sync"
 
@@ -17,6 +18,15 @@ func (d *Document) HasUsers() bool { return d.users != nil && d.users.BesidesGue
 
 // DeniesGuest reports whether the file has users, and guest with its default password is no administrator among them.
 func (d *Document) DeniesGuest() bool { return d.users != nil && d.users.DeniesGuest() }
+
+// ForMachineVersion returns a document whose AddUsers uses the patterns of a machine version. The default is 4.
+func (d *Document) ForMachineVersion(version int) *Document {
+	next := *d
+	if d.users != nil {
+		next.users = d.users.ForVersion(version)
+	}
+	return &next
+}
 
 // AddUsers adds the users of a file of RabbitMQ's as Options.Users does, but inside the caller's own
 // call of client.Conn.ChangeExtras. It returns their names, and notes on what it has left out.
@@ -56,7 +66,13 @@ func planUsers(ctx context.Context, p *plan) error {
 	if err != nil {
 		return err
 	}
-	users, notes := p.want.newUsers(&have.Document, &have.Extras)
+	version := access.VersionParts
+	if err := p.conn.RequireMachineVersion(ctx, version); errors.Is(err, client.ErrUnsupported) {
+		version = access.VersionDefaultVhost
+	} else if err != nil {
+		return err
+	}
+	users, notes := p.want.ForMachineVersion(version).newUsers(&have.Document, &have.Extras)
 	if p.notes = append(p.notes, notes...); have.User(access.AnonymousUser) != nil {
 		p.notes = append(p.notes, "clients without a password still get in, as the user anonymous: "+
 			"once an administrator can log in, run `ferry user remove anonymous`")
@@ -71,7 +87,9 @@ func planUsers(ctx context.Context, p *plan) error {
 		return err
 	})
 	for _, u := range users {
-		have.Users = append(have.Users, u.User)
+		if have.Users = append(have.Users, u.User); u.Narrower {
+			p.narrower++
+		}
 		p.change(phaseUsers, Create, subject{Position{Line: u.Line}, kindUser, u.Name}, describeUser(&u)).
 			then("", func(context.Context) error { return add() })
 	}

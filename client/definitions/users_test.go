@@ -36,8 +36,14 @@ func permissionEntry(v vhost.Name, configure, write, read string) string {
 // imported returns the user u of a file with these lists, or nil, and the notes.
 func imported(t *testing.T, users, permissions, more string) (*access.User, string) {
 	t.Helper()
+	return importedAt(t, access.VersionDefaultVhost, users, permissions, more)
+}
+
+func importedAt(t *testing.T, version int, users, permissions, more string) (*access.User, string) {
+	t.Helper()
 	var to access.Document
-	_, notes, err := readExport(t, `{"rabbit_version":"4.1.0","users":[`+users+`],"permissions":[`+permissions+`]`+more+`}`).AddUsers(&to, &access.Extras{})
+	_, notes, err := readExport(t, `{"rabbit_version":"4.1.0","users":[`+users+`],"permissions":[`+permissions+`]`+more+`}`).
+		ForMachineVersion(version).AddUsers(&to, &access.Extras{})
 	require.NoError(t, err)
 	return to.User("u"), strings.Join(notes, "\n")
 }
@@ -64,6 +70,30 @@ func TestPermissionsBecomePatterns(t *testing.T) {
 	}
 }
 
+func TestPrefixesBecomePatternsFromVersion5(t *testing.T) {
+	for _, c := range []struct{ expression, want, note string }{
+		{"^app-.*", "app- app-**", "^$"}, {"^app-.+$", "app-**", "^$"}, {`^a\.`, "a.>", "^$"},
+		{`^a_b\.`, "a_b.**", "with _"}, {"app", "app app**", "fewer"}, {"^a:.*", "", "fewer"}, {`^vhost\.s.*`, "", "fewer"},
+	} {
+		u, notes := importedAt(t, access.VersionParts, userEntry("u", ""), permissionEntry("/", "", "", c.expression), "")
+		assert.Equal(t, c.want, strings.Join(u.Consume, " "), c.expression)
+		assert.Regexp(t, c.note, notes, c.expression)
+	}
+	u, _ := importedAt(t, access.VersionParts, userEntry("u", ""), permissionEntry("/", "", "^w[a-p][a-p]$", "^r[a-p][a-p]$"), "")
+	assert.Len(t, u.Consume, access.MaxPatterns, "only whole rights fit")
+}
+
+func TestApplyCountsTheUsersWithFewerRights(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for expression, want := range map[string]int{"^app-.*": 0, ".*-tmp": 1} {
+		result, err := s.try(definitions.Options{Users: true, DryRun: true},
+			`{"users":[`+userEntry("u", "")+`],"permissions":[`+permissionEntry("/", "", expression, expression)+"]}")
+		require.NoError(t, err)
+		assert.Equal(t, want, result.Narrower, expression)
+	}
+}
+
 func TestAPublisherGetsItsExchangesButNoQueue(t *testing.T) {
 	u, notes := imported(t, userEntry("u", ""), permissionEntry("/", `^a\.`, `^a\.`, ""), `,"queues":[{"name":"a.q"},{"name":"a.both"},{"name":"a.bound"}],
 		"exchanges":[{"name":"a.x","type":"topic"},{"name":"a.both","type":"topic"},{"name":"a.bound","type":"topic"},{"name":"b","type":"topic"}],
@@ -82,8 +112,8 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 	pick := func(all ...string) string { return all[random.IntN(len(all))] }
 	var draw func(depth int) string
 	draw = func(depth int) string {
-		text := pick("^", "^", "") + pick("a", "a", "b", "a_b", "a:b", "vhost", "vhost_s", "amq", "", "[ab]", "[^a]", "(?i)A", "(?!a)", `\w+`, "a{2}", "é?", `\*`, ">")
-		text += pick("", "", "", `\.`, `\.`, ".", `\.a`, `\.s\.`, `\.dlq`, `\.default`, `\.gen`, `\.\.`, "$", `\b`)
+		text := pick("^", "^", "") + pick("a", "a", "b", "a_b", "a:b", "vhost", "vhost_s", "v", "a_", "amq", "", "[ab]", "[^a]", "(?i)A", "(?!a)", `\w+`, "a{2}", "é?", `\*`, ">")
+		text += pick("", "", "", `\.`, `\.`, ".", `\.a`, `\.s\.`, `\.dlq`, `\.default`, `\.gen`, `\.\.`, "$", `\b`, "-", `\.dlq-`)
 		if depth > 0 && random.IntN(4) == 0 {
 			text += "(" + draw(depth-1) + ")" + pick("", "?", "*")
 		}
@@ -94,11 +124,17 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 	}
 	var names []string
 	for _, head := range []string{"a", "b", "A", "ab", "a_b", "a:b", "a b", "vhost", "vhost.s", "vhost_s", "amq", "é", "*", ">", ".a"} {
-		for _, tail := range []string{"", ".", ".a", ".b", "..a", ".s.a", ".dlq", ".a.dlq", ".gen-u.a", ".topic", "." + strings.Repeat("a", 240)} {
+		for _, tail := range []string{"", "-", "-a", "-:", ".", ".a", ".b", "..a", ".s.a", ".dlq", ".a.dlq", ".gen-u.a", ".topic", "." + strings.Repeat("a", 240)} {
 			names = append(names, head+tail)
 		}
 	}
 	vhosts, granted := []vhost.Name{"/", "s", "/s", "s.a"}, map[access.Verb]int{}
+	natives := map[vhost.Name][]string{}
+	for _, v := range vhosts {
+		for _, name := range names {
+			natives[v] = append(natives[v], v.Map(name))
+		}
+	}
 	for range 1500 {
 		home, first := vhosts[random.IntN(len(vhosts))], draw(2)
 		expressions := []string{pick(first, draw(2), ".*", ""), pick(first, first, draw(2)), pick(first, first, draw(2), "")}
@@ -115,6 +151,24 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 		u, _ := imported(t, userEntry("u", `,"tags":"administrator,monitoring"`), entry, fmt.Sprintf(`,"vhosts":[{"name":"other"}],"queues":[{"vhost":%q,"name":"a.b"}],
 			"exchanges":[{"vhost":%[1]q,"name":"a.a","type":"topic"},{"vhost":%[1]q,"name":"a.b","type":"topic"}]`, home))
 		require.NotNil(t, u, entry)
+
+		// With the parts of rights, each needs exactly RabbitMQ's permission.
+		exact, _ := importedAt(t, access.VersionParts, userEntry("u", ""), entry, "")
+		require.NotNil(t, exact.RabbitMQ, entry)
+		for verb, allows := range map[access.Verb]func(string) bool{
+			access.Declare: configure, access.ToExchange: write, access.Bind: write, access.Consume: read, access.Purge: read,
+			access.ToQueue: func(string) bool { return write("amq.default") },
+		} {
+			for _, v := range vhosts {
+				for i, native := range natives[v] {
+					if exact.May(verb, native) {
+						if granted[verb]++; v != home || !allows(names[i]) {
+							t.Fatalf("%s gives %v on %q in %s: %+v", entry, verb, names[i], v, exact)
+						}
+					}
+				}
+			}
+		}
 
 		// It fills a queue through the default exchange, or binds it to one that exists or that it declares.
 		candidates := slices.Clone(names)
@@ -140,7 +194,7 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 			}
 		}
 	}
-	for _, verb := range []access.Verb{access.Manage, access.Publish, access.Consume} {
+	for _, verb := range []access.Verb{access.Manage, access.Publish, access.Consume, access.ToQueue, access.ToExchange, access.Declare, access.Bind, access.Purge} {
 		assert.Greater(t, granted[verb], 1000, "an import that grants nothing would pass too")
 	}
 }
@@ -231,7 +285,8 @@ func TestApplyAddsUsersAndChangesNone(t *testing.T) {
 
 	before, err := s.conn.Access(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, &access.User{Name: "u", Consume: []string{"a"}, Connections: 5}, before.User("u"))
+	assert.Equal(t, &access.User{Name: "u", Consume: []string{"a"}, Manage: []string{"purge:a"}, Connections: 5,
+		RabbitMQ: &access.Account{Permissions: []access.Permission{{Vhost: "/", Read: "^a$"}}}}, before.User("u"))
 	for _, login := range []string{"admin", "anonymous", "u"} {
 		p := before.Extras.Password(login)
 		assert.True(t, p.Matches(access.NewSecret(secret)), login)

@@ -20,14 +20,20 @@ type AccessSet struct {
 	// Extras replace those of the state, from machine version 4 on. With them, an empty Document
 	// leaves the users as they are.
 	Extras []byte
+	// Whole says that the client knows access.VersionParts, so that its Document lacks nothing. It needs
+	// Extras and machine version 5.
+	Whole bool
 }
 
 func (*AccessSet) Kind() Kind { return KindAccessSet }
 func (x *AccessSet) fields(f *codec) {
 	f.uint(&x.Revision)
 	f.binary(&x.Document)
-	if f.reads && f.in.Left() > 0 || len(x.Extras) > 0 {
+	if f.reads && f.in.Left() > 0 || len(x.Extras) > 0 || x.Whole {
 		f.binary(&x.Extras)
+	}
+	if f.reads && f.in.Left() > 0 || x.Whole {
+		f.bool(&x.Whole)
 	}
 }
 

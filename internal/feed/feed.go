@@ -54,7 +54,7 @@ func (t Target) allows(rules *access.Rules, user string) bool {
 		return rules.MayMove(user, letters, t.To)
 	}
 	to := t.keyQueue()
-	return rules.MayForward(user, letters, t.Route.Exchange) && (to == "" || rules.May(user, access.Publish, to))
+	return rules.MayForward(user, letters, t.Route.Exchange) && (to == "" || rules.May(user, access.ToQueue, to))
 }
 
 // keyQueue returns the queue that the key of a route through the default exchange names, or "".
@@ -78,7 +78,10 @@ func (t Target) Narrows(rules *access.Rules, owner, user string) bool {
 	if u := rules.User(owner); u != nil && !u.Admin {
 		patterns = u.Publish
 	}
-	return slices.ContainsFunc(patterns, func(p string) bool { return !rules.May(user, access.Publish, p) })
+	return slices.ContainsFunc(patterns, func(entry string) bool {
+		given, pattern := access.Publish.Split(entry)
+		return given != access.ToExchange && !rules.User(user).MayAll(access.ToQueue, pattern)
+	})
 }
 
 func (t Target) describe(owner string) (kind, string) {
@@ -108,7 +111,7 @@ func (b Binding) describe(owner string) (kind, string) {
 type Alternate struct{ Exchange, To string }
 
 func (a Alternate) allows(rules *access.Rules, user string) bool {
-	return rules.MayMove(user, a.Exchange, a.To)
+	return rules.May(user, access.Declare, a.Exchange) && rules.May(user, access.Consume, a.Exchange) && rules.May(user, access.ToExchange, a.To)
 }
 
 func (a Alternate) describe(owner string) (kind, string) {

@@ -1,6 +1,7 @@
 package management_test
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
@@ -48,11 +49,14 @@ func login(t *testing.T, node *doortest.Node, u access.User) tool {
 
 const somePolicy = ` {"pattern": "none", "definition": {"max-length": 1}}`
 
-// furnish makes a virtual host with the queue Q, the exchanges X and S, bindings with the key K, and policies N.
+// furnish makes a virtual host with the queue Q, the exchanges X and S, bindings with the key K, policies N,
+// and a permission of the user N.
 func (c tool) furnish(v string) {
 	for _, request := range []string{"vhosts/V", "queues/V/Q", "exchanges/V/X", "exchanges/V/S", "policies/V/N" + somePolicy, "operator-policies/V/N" + somePolicy} {
 		c.want(201, "PUT "+strings.Replace(request, "V", v, 1))
 	}
+	c.send("PUT users/N" + userBody(""))
+	c.want(201, "PUT permissions/"+v+"/N"+permitsAll)
 	c.want(201, "POST bindings/"+v+`/e/S/q/Q {"routing_key": "K"}`)
 	c.want(201, "POST bindings/"+v+`/e/S/e/X {"routing_key": "K"}`)
 }
@@ -73,7 +77,8 @@ func TestEveryRouteWorksWithExactlyTheRightsInTheManual(t *testing.T) {
 		request := strings.NewReplacer("/V", "/"+v, "nodes/N", "nodes/n1").Replace(route)
 		if path, creates := strings.CutPrefix(request, "PUT "); creates {
 			admin.send("DELETE " + path)
-			request += somePolicy
+			kind, _, _ := strings.Cut(path, "/")
+			request += cmp.Or(map[string]string{"users": userBody(""), "permissions": permitsAll}[kind], somePolicy)
 		}
 		port := node.URL[strings.LastIndex(node.URL, ":")+1:]
 		request = strings.NewReplacer("port-listener/N", "port-listener/"+port, "protocol-listener/N", "protocol-listener/http").Replace(request)

@@ -76,6 +76,17 @@ var routes = []route{
 	{"DELETE bindings/{vhost}/e/{source}/q/{queue}/{key}", large, unbind},
 	{"DELETE bindings/{vhost}/e/{source}/e/{exchange}/{key}", large, unbind},
 
+	{"GET users", large, listing(addUsers)},
+	{"GET users/{name}", large, showUser},
+	{"GET permissions", large, listing(addPermissions)},
+	{"GET users/{name}/permissions", large, listing(addPermissions)},
+	{"GET vhosts/{vhost}/permissions", large, listing(addPermissions)},
+	{"GET permissions/{vhost}/{name}", large, showPermission},
+	{"PUT permissions/{vhost}/{name}", large, putPermission},
+	{"DELETE permissions/{vhost}/{name}", large, deletePermission},
+	{"PUT users/{name}", large, putUser},
+	{"DELETE users/{name}", large, deleteUser},
+
 	{"GET policies", large, listing(policies.add)},
 	{"GET policies/{vhost}", large, listing(policies.add)},
 	{"GET policies/{vhost}/{name}", large, policies.show},

@@ -266,8 +266,8 @@ func TestARefusalNamesItsCauseOrTheCommandToUse(t *testing.T) {
 	c, _ := start(t)
 	c.want(201, "PUT queues/%2F/q")
 	for _, r := range [][2]string{
-		{"PUT users/a", "ferry user add"},
-		{"DELETE permissions/%2F/a", "ferry user grant"},
+		{"POST users/bulk-delete", "ferry user add"},
+		{"DELETE topic-permissions/%2F/a", "ferry user grant"},
 		{"POST exchanges/%2F/amq.default/publish", "ferry publish"},
 		{"POST queues/%2F/q/get", "ferry consume"},
 		{"GET channels", "ferry connection list"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/door"
@@ -203,7 +204,10 @@ func deleteVhost(c *call) error {
 		return nil
 	}), running.Wait())
 	if err == nil {
-		_, err = c.conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
+		_, err = c.conn.ChangeExtras(ctx, func(d *access.Document, x *access.Extras) error {
+			for i := range d.Users {
+				permission.Account{User: &d.Users[i]}.Leave(c.vhost)
+			}
 			x.Vhosts = slices.DeleteFunc(x.Vhosts, func(v access.Vhost) bool { return c.vhost.Is(v.Name) })
 			x.Policies = slices.DeleteFunc(x.Policies, func(p access.Policy) bool { return c.vhost.Is(p.Vhost) })
 			return nil

@@ -25,14 +25,18 @@ func rulesOf(t testing.TB, users ...User) *Rules {
 
 func TestPatternsMatchWholeWords(t *testing.T) {
 	for pattern, names := range map[string][2]string{ // allowed, denied
-		">":       {"a a.b a..b .a a. a.dlq >", ""},
-		"a":       {"a a.dlq", "A ab a.b a. a.dlq.dlq >"},
-		"*":       {"a a.dlq", "a.b . >"},
-		"a.*":     {"a.b a.b.dlq", "a a. a.b.c a.dlq a.>"},
-		"a.>":     {"a.b a.b.c a.b.dlq", "a a. a..b a.b..c a.b. a.dlq ab.c >"},
-		"a..b":    {"a..b a..b.dlq", "a.x.b a.b"},
-		"a.*.b":   {"a.x.b", "a..b"},
-		"a.*.dlq": {"a.b.dlq", "a.b a.dlq"},
+		">":            {"a a.b a..b .a a. a.dlq >", ""},
+		"a":            {"a a.dlq", "A ab a.b a. a.dlq.dlq >"},
+		"*":            {"a a.dlq", "a.b . >"},
+		"a.*":          {"a.b a.b.dlq", "a a. a.b.c a.dlq a.>"},
+		"a.>":          {"a.b a.b.c a.b.dlq", "a a. a..b a.b..c a.b. a.dlq ab.c >"},
+		"a..b":         {"a..b a..b.dlq", "a.x.b a.b"},
+		"a-**":         {"a-b a-b.c a-b.dlq a-_--0123456789abcdef", "a a- a-.dlq a-b..c a--0123456789abcdef >"},
+		"a_**":         {"a_b", "a_b--0123456789abcdef"},
+		"v**":          {"vhost vx.a", "vhost.s.v"},
+		"vhost.s_.a**": {"vhost.s_.ab vhost.s_.a_--0123456789abcdef", "ab vhost.t.ab"},
+		"a.*.b":        {"a.x.b", "a..b"},
+		"a.*.dlq":      {"a.b.dlq", "a.b a.dlq"},
 	} {
 		r := rulesOf(t, User{Name: "u", Consume: []string{pattern}})
 		for i, list := range names {
@@ -62,6 +66,8 @@ var badDocuments = map[string]string{
 	`{"users":[{"name":"a"},{"name":"a"}]}`:          "listed twice",
 	`{"users":[{"name":"a","look":["q*"]}]}`:         "whole word",
 	`{"users":[{"name":"a","look":["a..*"]}]}`:       "empty word",
+	`{"users":[{"name":"a","look":["vhost.s**"]}]}`:  "one vhost",
+	`{"users":[{"name":"a","look":["bind:a"]}]}`:     "has the parts",
 	`{"users":[{"name":"a","connections":-1}]}`:      "connections -1",
 	`{"users":[{"name":"a","tokens":[{}]}]}`:         "its id",
 	`{"users":[{"name":"a","tokens":[{},{},{}]}]}`:   "at most 2",
@@ -87,6 +93,19 @@ func TestWiderPatternsRevokeNothing(t *testing.T) {
 	require.False(t, rulesOf(t, User{Name: "u", Admin: true}).Narrows(old, "u"))
 	require.True(t, rulesOf(t, User{Name: "u", Publish: []string{"a.*"}, Consume: []string{">"}}).Narrows(old, "u"))
 	require.True(t, rulesOf(t).Narrows(old, "u"))
+}
+
+func TestAWholeRightIncludesItsParts(t *testing.T) {
+	parts := rulesOf(t, User{Name: "u", Publish: []string{"queues:ab**"}, Manage: []string{"bind:ab**", "declare:ab"}})
+	whole := rulesOf(t, User{Name: "u", Publish: []string{"a**"}, Manage: []string{DefaultVhost}})
+	require.False(t, whole.Narrows(parts, "u"))
+	require.True(t, parts.Narrows(whole, "u"))
+	require.False(t, whole.May("u", Bind, "b"), "it lacks publish")
+	for verb, want := range map[Verb]bool{ToQueue: true, Bind: true, Any: true, Publish: false, ToExchange: false, Manage: false, Declare: false, Purge: false} {
+		require.Equal(t, want, parts.May("u", verb, "abc"), verb)
+	}
+	require.True(t, parts.MayUnder("u", "") && parts.MayUnder("u", "abc."))
+	require.False(t, rulesOf(t, User{Name: "u", Look: []string{"v**"}}).MayUnder("u", "vhost.s."))
 }
 
 func TestLoginEndsWithItsTimeOrItsToken(t *testing.T) {
@@ -150,6 +169,8 @@ func FuzzParse(f *testing.F) {
 // Patterns match like the filters of topics, and Narrows notices each name that a change takes away.
 func FuzzPatterns(f *testing.F) {
 	f.Add("a.*", "a.>", "a.b.dlq")
+	f.Add("a.b**", "a.*", "a.bc.d")
+	f.Add("a_.>", "a_**", "a_.b--0123456789abcdef")
 	f.Add("*.dlq", "*", "a.dlq")
 	f.Add("a.>", "*.*", "a.b.c")
 	f.Fuzz(func(t *testing.T, before, after, name string) {
@@ -157,7 +178,7 @@ func FuzzPatterns(f *testing.F) {
 			strings.HasSuffix(name, ".dlq.dlq") { // no queue has such a name
 			return
 		}
-		if !strings.Contains("."+name+".", "..") {
+		if !strings.Contains("."+name+".", "..") && !strings.HasSuffix(before, Rest) {
 			require.Equal(t, api.FilterMatches(before, name), matches(before, name))
 		}
 		if allows(before, name) && !allows(after, name) {

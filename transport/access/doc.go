@@ -7,7 +7,8 @@
 // The package does no I/O and does not read the clock. The state machine uses Parse, Compile,
 // May, Narrows, the Refusals and the Extras, so a change of their results needs a new machine version.
 //
-// Start reading at document.go, then rules.go and pattern.go. Tokens are in token.go, refused
+// Start reading at document.go, then rules.go and pattern.go. versions.go serves older clients.
+// Tokens are in token.go, refused
 // certificates in certificates.go, and the logins of the console in login.go. Passwords, vhosts and
 // policies are stored beside the document: see extras.go and password.go.
 package access

@@ -46,7 +46,8 @@ type Document struct {
 	Users []User `json:"users"`
 }
 
-// User has the rights, limits and tokens of a user. The lists have patterns of names.
+// User has the rights, limits and tokens of a user. The lists have patterns of names, which may be
+// limited to a part of the right: see Verb.Split.
 type User struct {
 	Name    string   `json:"name"`
 	Admin   bool     `json:"admin,omitempty"` // has every right
@@ -59,9 +60,26 @@ type User struct {
 	Connections int `json:"connections,omitempty"`  // at each node; 0: no limit
 
 	Tokens []Token `json:"tokens,omitempty"`
+
+	RabbitMQ *Account `json:"rabbitmq,omitempty"`
 }
 
-// Patterns returns the patterns of a verb. Admin and Any have none.
+// Account has the tags and permissions of RabbitMQ from which the rights of a user were translated. It gives no
+// right: the management API shows it to tools, which compare it with what they wrote. It needs machine version 5.
+type Account struct {
+	Tags        []string     `json:"tags,omitempty"`
+	Permissions []Permission `json:"permissions,omitempty"`
+}
+
+// Permission has the regular expressions of a user in one virtual host.
+type Permission struct {
+	Vhost     string `json:"vhost"`
+	Configure string `json:"configure"`
+	Write     string `json:"write"`
+	Read      string `json:"read"`
+}
+
+// Patterns returns the patterns of a verb. Only NameVerbs have some.
 func (u *User) Patterns(v Verb) []string {
 	switch v {
 	case Publish:
@@ -237,7 +255,7 @@ func (u *User) validate() error {
 			return fmt.Errorf("%v: %d patterns, at most %d", v, n, MaxPatterns)
 		}
 		for _, p := range u.Patterns(v) {
-			if err := CheckPattern(p); err != nil {
+			if err := v.Check(p); err != nil {
 				return fmt.Errorf("%v: %w", v, err)
 			}
 		}

@@ -3,9 +3,9 @@ package access
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -20,8 +20,11 @@ const DefaultVhost = "/>"
 // VhostRoot begins the names of all virtual hosts of AMQP but the default one.
 const VhostRoot = "vhost."
 
+// Rest ends a pattern that matches the longer names with a prefix: see vhost.Extends. It needs machine version 5.
+const Rest = "**"
+
 // CheckPattern returns why a pattern is invalid, or nil. A pattern is a name, or words with dots
-// between them, where * is any one word, and > at the end is one or more words.
+// between them, where * is any one word, and > at the end is one or more words, or a prefix and Rest.
 func CheckPattern(pattern string) error {
 	if pattern == DefaultVhost {
 		return nil
@@ -32,6 +35,12 @@ func CheckPattern(pattern string) error {
 	if len(pattern) > api.MaxSystemNameBytes {
 		return fmt.Errorf("pattern %.32q... is longer than %d bytes", pattern, api.MaxSystemNameBytes)
 	}
+	if prefix, ok := strings.CutSuffix(pattern, Rest); ok {
+		if name := prefix + "x"; prefix == "" || hasWildcard(prefix) || hasEmptyWord(name) || CheckPattern(name) != nil || !vhost.Extends(name, prefix) {
+			return fmt.Errorf("pattern %q: ** must follow the beginning of a name in one vhost, as in orders-** or vhost.shop.orders-**", pattern)
+		}
+		return nil
+	}
 	for rest, more := pattern, true; more; {
 		var word string
 		word, rest, more = strings.Cut(rest, ".")
@@ -40,7 +49,7 @@ func CheckPattern(pattern string) error {
 		case word == "":
 			return fmt.Errorf("pattern %q has a wildcard and an empty word", pattern)
 		case hasWildcard(word):
-			return fmt.Errorf("pattern %q: * must be a whole word, and > the whole last word, as in orders.* or orders.>", pattern)
+			return fmt.Errorf("pattern %q: * must be a whole word, and > the whole last word, as in orders.* or orders.>; a prefix ends with **", pattern)
 		default:
 			return fmt.Errorf("pattern %q has a character outside of A-Z a-z 0-9 _ - . * >", pattern)
 		}
@@ -49,6 +58,33 @@ func CheckPattern(pattern string) error {
 }
 
 func hasWildcard(pattern string) bool { return strings.ContainsAny(pattern, "*>") }
+
+func hasEmptyWord(name string) bool {
+	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, ".") || strings.Contains(name, "..")
+}
+
+// includes is like allows, for a name that may also end with Rest.
+func includes(pattern, name string) bool {
+	if !strings.HasSuffix(name, Rest) {
+		return allows(pattern, name)
+	}
+	if prefix, ok := strings.CutSuffix(pattern, Rest); ok {
+		return vhost.Extends(name, prefix)
+	}
+	return allows(pattern, withoutRest(name))
+}
+
+// withoutRest returns the narrowest pattern of whole words that includes a pattern.
+func withoutRest(pattern string) string {
+	switch dot := strings.LastIndexByte(pattern, '.'); {
+	case !strings.HasSuffix(pattern, Rest):
+		return pattern
+	case dot < 0:
+		return DefaultVhost
+	default:
+		return pattern[:dot+1] + All
+	}
+}
 
 // allows reports whether a pattern gives a right on a name. If name is a pattern, too, it must
 // give the right on all names that it matches.
@@ -72,6 +108,8 @@ func matches(pattern, name string) bool {
 		return false
 	case pattern == DefaultVhost:
 		return name != "" && name != All && !strings.HasPrefix(name, VhostRoot) && !strings.HasPrefix(name, "*.")
+	case strings.HasSuffix(pattern, Rest):
+		return vhost.Extends(name, strings.TrimSuffix(pattern, Rest)) && !hasWildcard(name) && !hasEmptyWord(name)
 	}
 	for rest := name; ; {
 		want, patternRest, patternGoesOn := strings.Cut(pattern, ".")
@@ -98,6 +136,8 @@ func reachesBelow(granted, prefix string) bool {
 		return !strings.HasPrefix(prefix, VhostRoot)
 	case prefix == "":
 		return !strings.HasPrefix(granted, VhostRoot)
+	case strings.HasSuffix(granted, Rest):
+		return strings.HasPrefix(granted, prefix) || vhost.Extends(prefix, strings.TrimSuffix(granted, Rest))
 	}
 	for prefix != "" {
 		var want, word string
@@ -112,53 +152,4 @@ func reachesBelow(granted, prefix string) bool {
 		}
 	}
 	return true
-}
-
-// Clients before machine version 4 cannot parse a document with DefaultVhost. They get one without it,
-// and their changes keep it.
-
-func (u *User) lists() [len(NameVerbs)]*[]string {
-	return [...]*[]string{&u.Publish, &u.Consume, &u.Manage, &u.Look}
-}
-
-// UsesDefaultVhost reports whether a user has the pattern DefaultVhost.
-func (d Document) UsesDefaultVhost() bool {
-	return slices.ContainsFunc(d.Users, func(u User) bool {
-		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return slices.Contains(u.Patterns(v), DefaultVhost) })
-	})
-}
-
-// TextForOldClients is like Text, but leaves out DefaultVhost.
-func (r *Rules) TextForOldClients() []byte {
-	if !r.defaultVhost {
-		return r.text
-	}
-	d := r.Document()
-	for i := range d.Users {
-		for _, list := range d.Users[i].lists() {
-			*list = slices.DeleteFunc(*list, func(p string) bool { return p == DefaultVhost })
-		}
-	}
-	return d.Encode()
-}
-
-// CompleteText adds the patterns that TextForOldClients leaves out to the users that a changed document
-// still has. It returns an invalid document as it is.
-func (r *Rules) CompleteText(text []byte) []byte {
-	if !r.defaultVhost {
-		return text
-	}
-	d, err := Parse(text)
-	if err != nil {
-		return text
-	}
-	for i := range d.Users {
-		was := r.users[d.Users[i].Name]
-		for v, list := range d.Users[i].lists() {
-			if was != nil && slices.Contains(*was.lists()[v], DefaultVhost) && !slices.Contains(*list, DefaultVhost) {
-				*list = append(*list, DefaultVhost)
-			}
-		}
-	}
-	return d.Encode()
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Verb is a kind of right.
@@ -19,10 +20,68 @@ const (
 	Any   // only for Rules.May: one of the other verbs
 )
 
+// The parts of Publish and Manage, which RabbitMQ's permissions give separately. A whole right includes its
+// parts, but Bind takes all of BindVerbs. Giving only a part needs machine version 5.
+const (
+	ToQueue    Verb = Any + 1 + iota // publish through the default exchange
+	ToExchange                       // publish to an exchange
+	Declare                          // create and delete a queue or exchange
+	Bind                             // be the destination of a binding
+	Purge
+)
+
+// partMark stands between the name of a part and its pattern.
+const partMark = ":"
+
+// Whole returns the right of which v is a part, or else v.
+func (v Verb) Whole() Verb {
+	switch v {
+	case ToQueue, ToExchange:
+		return Publish
+	case Declare, Bind, Purge:
+		return Manage
+	}
+	return v
+}
+
+// Entry returns the entry in the list of v.Whole that gives v on a pattern, such as "bind:orders.>".
+func (v Verb) Entry(pattern string) string {
+	if v == v.Whole() {
+		return pattern
+	}
+	return v.String() + partMark + pattern
+}
+
+// Split returns the right that an entry in the list of v gives, and its pattern.
+func (v Verb) Split(entry string) (Verb, string) {
+	if name, pattern, ok := strings.Cut(entry, partMark); ok {
+		for part := ToQueue; part <= Purge; part++ {
+			if part.Whole() == v && part.String() == name {
+				return part, pattern
+			}
+		}
+	}
+	return v, entry
+}
+
+// PatternOf returns the pattern of a valid entry in any list.
+func PatternOf(entry string) string { return entry[strings.Index(entry, partMark)+1:] }
+
+// Check returns why the list of v cannot have an entry, or nil.
+func (v Verb) Check(entry string) error {
+	_, pattern := v.Split(entry)
+	err := CheckPattern(pattern)
+	if err != nil && strings.Contains(pattern, partMark) {
+		return fmt.Errorf("%w; publish has the parts queues: and exchanges:, and manage has declare:, bind: and purge:, each before a pattern", err)
+	}
+	return err
+}
+
 // NameVerbs are the verbs that are given for patterns of names.
 var NameVerbs = [...]Verb{Publish, Consume, Manage, Look}
 
-var verbNames = map[Verb]string{Publish: "publish", Consume: "consume", Manage: "manage", Look: "look", Admin: "admin", Any: "any"}
+var verbNames = map[Verb]string{Publish: "publish", Consume: "consume", Manage: "manage", Look: "look", Admin: "admin", Any: "any",
+	ToQueue: "queues", ToExchange: "exchanges", Declare: "declare", Bind: "bind", Purge: "purge"}
 
 func (v Verb) String() string { return verbNames[v] }
 
@@ -41,8 +100,8 @@ type Rules struct {
 	users    map[string]*User
 	refusals Refusals
 
-	hasUsers     bool
-	defaultVhost bool // a user has the pattern DefaultVhost
+	hasUsers bool
+	version  int // see Document.Version
 
 	extras    Extras
 	logins    map[string]*Password
@@ -68,7 +127,7 @@ func Compile(revision uint64, text []byte) (*Rules, error) {
 		return nil, err
 	}
 	r := &Rules{revision: revision, text: slices.Clone(text), users: map[string]*User{AdminUser: builtInAdmin}}
-	r.hasUsers, r.defaultVhost = revision > 0, d.UsesDefaultVhost()
+	r.hasUsers, r.version = revision > 0, d.Version()
 	for i := range d.Users {
 		r.users[d.Users[i].Name] = &d.Users[i]
 	}
@@ -105,34 +164,49 @@ func (r *Rules) User(name string) *User { return r.users[name] }
 
 // May reports whether a user has a right on the name of a queue or topic, or on All.
 func (r *Rules) May(user string, verb Verb, name string) bool {
-	u := r.users[user]
-	return u != nil && u.May(verb, name)
+	return r.users[user].May(verb, name)
 }
 
 // May reports whether the user has a right on the name of a queue or topic, or on All.
 func (u *User) May(verb Verb, name string) bool {
+	return u.has(verb, func(granted string) bool { return allows(granted, name) })
+}
+
+// MayAll reports whether a single pattern gives the user a right on all names of another pattern.
+func (u *User) MayAll(verb Verb, pattern string) bool {
+	return u.has(verb, func(granted string) bool { return includes(granted, pattern) })
+}
+
+// has reports whether the user has a right on a pattern that fits. A nil user has none.
+func (u *User) has(verb Verb, fits func(pattern string) bool) bool {
 	switch {
-	case u.Admin:
+	case u == nil:
+		return false
+	case u.Admin, verb == Bind && u.has(Manage, fits) && u.has(Publish, fits):
 		return true
-	case verb == Any:
-		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return u.May(v, name) })
 	}
-	return slices.ContainsFunc(u.Patterns(verb), func(p string) bool { return allows(p, name) })
+	for _, list := range NameVerbs {
+		if verb != Any && verb.Whole() != list {
+			continue
+		}
+		for _, entry := range u.Patterns(list) {
+			if given, pattern := list.Split(entry); (verb == Any || given == verb || given == list && verb != Bind) && fits(pattern) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // MaySome reports whether a user has a right of NameVerbs on at least one name.
 func (r *Rules) MaySome(user string, verb Verb) bool {
-	u := r.users[user]
-	return u != nil && (u.Admin || len(u.Patterns(verb)) > 0)
+	return r.users[user].has(verb, func(string) bool { return true })
 }
 
 // MayUnder reports whether a user has any right on a name that begins with a prefix, which ends with a
 // dot. The prefix "" stands for the names of DefaultVhost.
 func (r *Rules) MayUnder(user, prefix string) bool {
-	u := r.users[user]
-	return u != nil && (u.Admin || slices.ContainsFunc(NameVerbs[:], func(v Verb) bool {
-		return slices.ContainsFunc(u.Patterns(v), func(p string) bool { return reachesBelow(p, prefix) })
-	}))
+	return r.users[user].has(Any, func(granted string) bool { return reachesBelow(granted, prefix) })
 }
 
 // MaySubscribe reports whether a user may own a subscription of a topic.
@@ -157,7 +231,7 @@ func (r *Rules) MayMove(user, from, to string) bool {
 // MayForward reports whether a user has the rights to route the letters of a dead-letter queue through an
 // exchange. The default exchange, "", needs the right publish on each queue instead.
 func (r *Rules) MayForward(user, from, exchange string) bool {
-	return r.May(user, Consume, from) && (exchange == "" || r.May(user, Publish, exchange))
+	return r.May(user, Consume, from) && (exchange == "" || r.May(user, ToExchange, exchange))
 }
 
 // MoveVerbs returns the rights that a move needs on the queue that the messages leave.
@@ -177,7 +251,7 @@ func (r *Rules) Narrows(old *Rules, user string) bool {
 	}
 	for _, v := range NameVerbs {
 		if !slices.Equal(was.Patterns(v), is.Patterns(v)) &&
-			slices.ContainsFunc(was.Patterns(v), func(p string) bool { return !r.May(user, v, p) }) {
+			slices.ContainsFunc(was.Patterns(v), func(p string) bool { return !is.MayAll(v.Split(p)) }) {
 			return true
 		}
 	}

@@ -103,7 +103,7 @@ func Defaults(x *access.Extras, v vhost.Name) (queueType string, _ Version) {
 // VhostExists reports whether programs can open a virtual host.
 func VhostExists(rules *access.Rules, v vhost.Name) bool {
 	prefix := v.Prefix()
-	inside := func(pattern string) bool { return strings.HasPrefix(pattern, prefix) }
+	inside := func(entry string) bool { return strings.HasPrefix(access.PatternOf(entry), prefix) }
 	uses := func(u access.User) bool {
 		return slices.ContainsFunc(slices.Concat(u.Publish, u.Consume, u.Manage, u.Look), inside)
 	}

@@ -180,6 +180,20 @@ func IsHashed(native string) bool {
 	return at >= 0 && strings.HasSuffix(native[:at], hashMark) && strings.TrimLeft(native[at:], "0123456789abcdef") == ""
 }
 
+// Extends reports whether a native name is longer than a prefix, begins with it, and did so before Map. So
+// the prefix must name the virtual host, and match neither a hash nor a _ that may be a replacement. The
+// state machine uses it.
+func Extends(native, prefix string) bool {
+	if len(native) <= len(prefix) || !strings.HasPrefix(native, prefix) {
+		return false
+	}
+	local, named := prefix, true
+	if strings.HasPrefix(native, Root) {
+		_, local, named = strings.Cut(strings.TrimPrefix(prefix, Root), ".")
+	}
+	return named && (!IsHashed(native) || len(prefix) < len(native)-len(hashMark)-hashDigits && !strings.Contains(local, "_"))
+}
+
 // isPlain reports whether a user may create a queue with the name, every pattern can match it, and no
 // other name maps to it.
 func isPlain(name string) bool {

@@ -4,12 +4,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Configure, write and read become manage, publish and consume. On a queue, two of our rights allow more:
+// A cluster before access.VersionParts has only whole rights, so configure, write and read become manage,
+// publish and consume. On a queue, two of these allow more:
 //
 //  1. manage allows purging, for which RabbitMQ asks for read.
 //  2. publish allows sending through the default exchange, for which RabbitMQ asks for write on amq.default.
@@ -17,10 +19,10 @@ import (
 // Our patterns do not tell queues from exchanges. So a pattern that would give more on a queue is replaced
 // by those names of the file on which it does not.
 
-// permission has the regular expressions of a user in one virtual host.
-type permission struct {
-	line                          int
-	vhost, configure, write, read string
+// permissionAt is a permission and its line.
+type permissionAt struct {
+	line int
+	access.Permission
 }
 
 // topology has the native names of a file.
@@ -46,46 +48,54 @@ func topologyOf(d *Definitions) topology {
 }
 
 // permit adds the rights of a permission to a user, and notes those that the user does not get.
-func (t topology) permit(u *User, p permission, n *notes) {
+func (t topology) permit(u *User, p permissionAt, n *notes) {
 	note := func(why, key, expression string) {
+		u.Narrower = true
 		n.note(p.line, "fewer rights than in RabbitMQ ("+why+"; `ferry user grant` gives more)",
-			key+" "+quote(expression)+" of user "+quote(u.Login)+" in vhost "+quote(p.vhost))
+			key+" "+quote(expression)+" of user "+quote(u.Login)+" in vhost "+quote(p.Vhost))
 	}
-	v, err := vhost.Parse(p.vhost)
+	v, err := vhost.Parse(p.Vhost)
 	if err != nil {
 		n.leaveOut(p.line, err.Error(), "a permission of user "+quote(u.Login))
 		return
 	}
-	of := func(key, expression string) grant {
-		g := translate(expression, v, u.Name)
-		if g.narrower {
+	if u.RabbitMQ != nil {
+		u.RabbitMQ.Permissions = append(u.RabbitMQ.Permissions, p.Permission)
+		for _, l := range permission.Grant(&u.User, p.Permission) {
+			note(l.Why, l.Key, l.Expression)
+		}
+		return
+	}
+	of := func(key, expression string) permission.Names {
+		g := permission.Translate(expression, v, u.Name, false)
+		if g.Narrower {
 			note("only whole names are translated, and prefixes that end in a dot and have no _", key, expression)
 		}
 		return g
 	}
-	configure, write, read := of("configure", p.configure), of("write", p.write), of("read", p.read)
-	had := access.User{Manage: configure.patterns, Publish: write.patterns, Consume: read.patterns}
+	configure, write, read := of("configure", p.Configure), of("write", p.Write), of("read", p.Read)
+	had := access.User{Manage: configure.Patterns, Publish: write.Patterns, Consume: read.Patterns}
 
 	manage, narrowed := t.narrow(v, had.Manage, had.Consume, func(name string) bool { return had.May(access.Consume, name) })
 	if narrowed {
-		note("manage allows purging, so it is not given on queues that the user may not read", "configure", p.configure)
+		note("manage allows purging, so it is not given on queues that the user may not read", "configure", p.Configure)
 	}
 
 	// With read and write on one exchange, a user can bind and fill each queue on which it has write.
 	writes := func(name string) bool { return had.May(access.Publish, name) }
 	routes := func(name string) bool { return writes(name) && had.May(access.Consume, name) }
-	reachesAll := write.toDefault || slices.ContainsFunc(t.exchangesWith(v), routes) ||
+	reachesAll := write.ToDefault || slices.ContainsFunc(t.exchangesWith(v), routes) ||
 		slices.ContainsFunc(had.Manage, func(name string) bool {
 			return routes(name) && !strings.HasPrefix(name, v.Prefix()+"amq.") // it can declare that exchange
 		})
 	publish, narrowed := t.narrow(v, had.Publish, nil, func(name string) bool { return reachesAll || slices.ContainsFunc(t.queues[name], writes) })
 	if narrowed {
-		note("without amq.default, publish is not given on queues", "write", p.write)
+		note("without amq.default, publish is not given on queues", "write", p.Write)
 	}
-	if write.toDefault && !writes(everything(v)) {
-		note("amq.default stands for all queues, but a pattern for them would also cover all exchanges", "write", p.write)
+	if write.ToDefault && !writes(permission.Everything(v)) {
+		note("amq.default stands for all queues, but a pattern for them would also cover all exchanges", "write", p.Write)
 	}
-	u.Manage, u.Publish, u.Consume = union(u.Manage, manage), union(u.Publish, publish), union(u.Consume, had.Consume)
+	u.Manage, u.Publish, u.Consume = permission.Union(u.Manage, manage), permission.Union(u.Publish, publish), permission.Union(u.Consume, had.Consume)
 }
 
 // exchangesWith returns the exchanges of the file, and the standard ones of a virtual host.
@@ -115,8 +125,4 @@ func (t topology) narrow(v vhost.Name, patterns, parts []string, safe func(patte
 		narrowed = narrowed || !slices.Contains(kept, pattern)
 	}
 	return kept, narrowed
-}
-
-func union(a, b []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }

@@ -8,11 +8,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -23,11 +22,32 @@ type Users struct {
 
 	vhosts []string
 	topology
+	withParts bool // the cluster has access.VersionParts
+}
+
+// ForVersion returns the users for a cluster with a machine version. Parts of rights take more space, so a file
+// keeps whole rights if only those fit.
+func (u Users) ForVersion(version int) *Users {
+	if u.withParts = false; version < access.VersionParts {
+		return &u
+	}
+	none := func(string) bool { return false }
+	whole, _ := u.Translate(none)
+	u.withParts = true
+	parts, _ := u.Translate(none)
+	var d access.Document
+	for _, user := range parts {
+		d.Users = append(d.Users, user.User)
+	}
+	u.withParts = len(parts) >= len(whole) && d.Validate() == nil
+	return &u
 }
 
 // User is a user with no more rights than it had in RabbitMQ.
 type User struct {
 	access.User
+	Narrower bool // it has fewer rights
+
 	Line  int
 	Login string
 	Scope access.Scope // of its password
@@ -82,8 +102,8 @@ type record struct {
 type account struct {
 	fields
 	line        int
-	permissions map[string]permission // by virtual host
-	refusal     string                // why it is left out
+	permissions map[string]permissionAt // by virtual host
+	refusal     string                  // why it is left out
 }
 
 // ambiguous is the reason for leaving out a user of whom RabbitMQ may have taken either entry.
@@ -94,7 +114,7 @@ func (u *Users) accounts() map[string]*account {
 	all := map[string]*account{}
 	visit := func(records []record, key string, f func(*account, int, fields)) {
 		for _, e := range records {
-			a := cmp.Or(all[e.text(key)], &account{line: e.line, permissions: map[string]permission{}})
+			a := cmp.Or(all[e.text(key)], &account{line: e.line, permissions: map[string]permissionAt{}})
 			if all[e.text(key)] = a; e.repeats {
 				a.refusal = ambiguous
 			}
@@ -109,8 +129,9 @@ func (u *Users) accounts() map[string]*account {
 	})
 	visit(u.permissions, "user", func(a *account, line int, e fields) {
 		first, again := a.permissions[e.text("vhost")]
-		p := permission{cmp.Or(first.line, line), e.text("vhost"), e.text("configure"), e.text("write"), e.text("read")}
-		if a.permissions[p.vhost] = p; again && p != first {
+		p := permissionAt{cmp.Or(first.line, line),
+			access.Permission{Vhost: e.text("vhost"), Configure: e.text("configure"), Write: e.text("write"), Read: e.text("read")}}
+		if a.permissions[p.Vhost] = p; again && p != first {
 			a.refusal = ambiguous
 		}
 	})
@@ -131,7 +152,7 @@ func hasOwnPassword(f fields) bool {
 	if plain := f.text("password"); plain != "" {
 		return plain != guest
 	}
-	p, err := f.hashedPassword(guest, guest)
+	p, err := f.secret().Hashed(guest, guest)
 	return err == nil && !p.Matches(access.NewSecret(guest))
 }
 
@@ -151,7 +172,7 @@ func (u *Users) DeniesGuest() bool {
 	if a == nil || a.refusal == ambiguous || !slices.Contains(tagsOf(a.fields), "administrator") {
 		return len(u.users) > 0
 	}
-	p, err := a.hashedPassword(guest, guest)
+	p, err := a.secret().Hashed(guest, guest)
 	return a.text("password") != guest && (err != nil || !p.Matches(access.NewSecret(guest)))
 }
 
@@ -194,58 +215,19 @@ func (u *Users) fill(user *User, a *account, n *notes) error {
 			return errors.New("max-connections is 0")
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(a.permissions)) {
+	tags, own := tagsOf(a.fields), slices.Sorted(maps.Keys(a.permissions))
+	if u.withParts {
+		user.RabbitMQ = &access.Account{Tags: tags}
+	}
+	for _, name := range own {
 		u.permit(user, a.permissions[name], n)
 	}
-	u.applyTags(user, a, n)
+	scope, notes := permission.ApplyTags(&user.User, tags, own, u.vhosts)
+	user.Scope, user.Narrower = scope, user.Narrower || len(notes) > 0
+	for _, text := range notes {
+		n.note(a.line, text, "user "+quote(user.Login))
+	}
 	return access.Document{Users: []access.User{user.User}}.Validate()
-}
-
-// applyTags gives a user what RabbitMQ's management plugin showed: all queues of each virtual host in which
-// the user has permissions, even empty ones.
-func (u *Users) applyTags(user *User, a *account, n *notes) {
-	tags, subject := tagsOf(a.fields), "user "+quote(user.Login)
-	has := func(tag string) bool { return slices.Contains(tags, tag) }
-	switch {
-	case has("administrator") && u.mayAll(&user.User):
-		user.Admin, user.Manage, user.Publish, user.Consume = true, nil, nil, nil
-		return
-	case has("administrator"):
-		n.note(a.line, "the tag administrator gives the right admin only with all permissions in every vhost of the file", subject)
-		user.Look = everythingIn(u.vhosts)
-	case has("management"), has("monitoring"), has("policymaker"):
-		user.Look = everythingIn(slices.Sorted(maps.Keys(a.permissions)))
-		if slices.ContainsFunc(user.Look, func(all string) bool { return !user.May(access.Consume, all) }) {
-			user.Scope = access.ScopeManagement
-			n.note(a.line, "no login to the console, which would show routing keys of messages that the user may not read", subject)
-		}
-	default:
-		user.Scope = access.ScopeAMQP
-	}
-	for _, tag := range []string{"policymaker", "impersonator"} {
-		if has(tag) {
-			n.note(a.line, "the tag "+tag+" gives no right of its own", subject)
-		}
-	}
-}
-
-// everythingIn returns the patterns for all names of virtual hosts.
-func everythingIn(vhosts []string) (patterns []string) {
-	for _, name := range vhosts {
-		if v, err := vhost.Parse(name); err == nil {
-			patterns = append(patterns, everything(v))
-		}
-	}
-	return patterns
-}
-
-// mayAll reports whether a user has every right in every virtual host of the file.
-func (u *Users) mayAll(user *access.User) bool {
-	return len(u.vhosts) > 0 && !slices.ContainsFunc(u.vhosts, func(name string) bool {
-		v, err := vhost.Parse(name)
-		all := everything(v)
-		return err != nil || !user.May(access.Manage, all) || !user.May(access.Publish, all) || !user.May(access.Consume, all)
-	})
 }
 
 // tagsOf returns the tags of a user, which are a list, or a text with commas.
@@ -255,30 +237,14 @@ func tagsOf(f fields) []string {
 	for _, tag := range list {
 		tags = append(tags, fmt.Sprint(tag))
 	}
-	for i := range tags {
-		tags[i] = strings.Trim(tags[i], " ")
-	}
-	return tags
+	return permission.CleanTags(tags)
 }
 
-func (u *User) readPassword(f fields) error {
-	plain, hash := f.text("password"), f.text("password_hash")
-	switch {
-	case plain != "" && hash != "":
-		return errors.New("it has both password and password_hash")
-	case len(plain) > access.MaxPasswordBytes:
-		return fmt.Errorf("a password has at most %d bytes", access.MaxPasswordBytes)
-	case plain != "":
-		u.Password = sync.OnceValues(func() (access.Password, error) { return access.NewPassword(u.Login, u.Name, access.NewSecret(plain)) })
-		return nil
-	case hash == "":
-		return errors.New("it has no password")
-	}
-	p, err := f.hashedPassword(u.Login, u.Name)
-	u.Password = func() (access.Password, error) { return p, nil }
+func (u *User) readPassword(f fields) (err error) {
+	u.Password, err = f.secret().Password(u.Login, u.Name)
 	return err
 }
 
-func (f fields) hashedPassword(login, user string) (access.Password, error) {
-	return access.RabbitPassword(login, user, cmp.Or(f.text("hashing_algorithm"), "rabbit_password_hashing_sha256"), access.NewSecret(f.text("password_hash")))
+func (f fields) secret() permission.Secret {
+	return permission.Secret{Plain: f.text("password"), Hash: f.text("password_hash"), Algorithm: f.text("hashing_algorithm")}
 }

@@ -194,6 +194,9 @@ func printChanges(a *app, result definitions.Result, dryRun bool) error {
 		}
 		sums = append(sums, fmt.Sprintf("%d %s", counts[x.action], x.done))
 	}
+	if result.Narrower > 0 {
+		sums = append(sums, api.Count(result.Narrower, "user")+" with fewer rights than in RabbitMQ")
+	}
 	if result.LeftOut > 0 {
 		sums = append(sums, fmt.Sprintf("%d left out", result.LeftOut))
 	} else if len(result.Changes) == 0 {

@@ -22,12 +22,8 @@ func (a *app) user() *cobra.Command {
 
 const patternsHelp = "A right is given for names of queues and topics, or for patterns: * is one word, and > at\n" +
 	"the end is one or more words. Put patterns in quotes. X.dlq has the rights of X.\n" +
-	"The pattern /> is all names of AMQP's vhost /, and vhost.shop.> all of the vhost shop."
-
-// patternsOf returns the lists of a user in the order of access.NameVerbs.
-func patternsOf(u *access.User) [len(access.NameVerbs)]*[]string {
-	return [...]*[]string{&u.Publish, &u.Consume, &u.Manage, &u.Look}
-}
+	"The pattern /> is all names of AMQP's vhost /, and vhost.shop.> all of the vhost shop.\n" +
+	"app-** is the longer names that begin with app-."
 
 // addRightFlags adds the flags that set the rights of u.
 func addRightFlags(c *cobra.Command, u *access.User) {
@@ -44,7 +40,7 @@ func checkRights(c *cobra.Command, u *access.User) error {
 	for _, verb := range access.NameVerbs {
 		all = append(all, empty(c.Flags(), verb.String()))
 		for _, pattern := range u.Patterns(verb) {
-			if err := access.CheckPattern(pattern); err != nil {
+			if err := verb.Check(pattern); err != nil {
 				all = append(all, bad(verb.String(), err.Error()))
 			}
 		}
@@ -203,7 +199,7 @@ func (a *app) rightsCommand(c *cobra.Command, change func(u, rights *access.User
 
 func grant(u, rights *access.User) error {
 	u.Admin = u.Admin || rights.Admin
-	for i, list := range patternsOf(u) {
+	for i, list := range u.Lists() {
 		for _, pattern := range rights.Patterns(access.NameVerbs[i]) {
 			if !slices.Contains(*list, pattern) {
 				*list = append(*list, pattern)
@@ -217,9 +213,9 @@ func revoke(u, rights *access.User) error {
 	var missing access.User
 	had := orNone(rightsText(u))
 	missing.Admin, u.Admin = rights.Admin && !u.Admin, u.Admin && !rights.Admin
-	for i, list := range patternsOf(u) {
+	for i, list := range u.Lists() {
 		taken := rights.Patterns(access.NameVerbs[i])
-		*patternsOf(&missing)[i], *list = except(taken, *list), except(*list, taken)
+		*missing.Lists()[i], *list = except(taken, *list), except(*list, taken)
 	}
 	if text := rightsText(&missing); text != "" {
 		return fmt.Errorf("right %q: %w: the rights of %s are: %s", text, errNotFound, u.Name, had)

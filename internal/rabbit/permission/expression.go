@@ -1,4 +1,4 @@
-package rabbitmq
+package permission
 
 import (
 	"regexp/syntax"
@@ -24,73 +24,85 @@ const (
 const (
 	markBegin   = "\x01" // ^
 	markEnd     = "\x02" // $
-	markRest    = "\x03" // .* or .+
+	markRest    = "\x03" // .*
+	markMore    = "\x05" // .+
 	markUnknown = "\x04"
 )
 
-// grant is what one regular expression allows in a virtual host.
-type grant struct {
-	patterns  []string
-	toDefault bool // the expression matches defaultExchange
-	narrower  bool // the expression matches further names
+// Names are those that one regular expression allows in a virtual host.
+type Names struct {
+	Patterns  []string
+	ToDefault bool // the expression matches defaultExchange
+	Narrower  bool // the expression matches further names
+
+	underscore bool // a prefix has one
 }
 
-// translate returns patterns that cover only names that an expression matches. user is the native name.
-func translate(expression string, v vhost.Name, user string) (g grant) {
+// Translate returns patterns that cover only names that an expression matches. user is the native name.
+// withRest allows patterns that end with access.Rest.
+func Translate(expression string, v vhost.Name, user string, withRest bool) (g Names) {
 	if expression == "" { // RabbitMQ reads it as ^$
 		return g
 	}
 	// PCRE reads some counts in braces otherwise than Go, and matches bytes.
 	if len(expression) > maxExpressionBytes || strings.Contains(expression, "{") || strings.ContainsFunc(expression, isSpecial) {
-		return grant{narrower: true}
+		return Names{Narrower: true}
 	}
 	re, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {
-		return grant{narrower: true}
+		return Names{Narrower: true}
 	}
 	for _, text := range spell(re) {
 		text, begins := strings.CutPrefix(text, markBegin)
 		text, ends := strings.CutSuffix(text, markEnd)
+		text, needsMore := strings.CutSuffix(text, markMore)
 		text, goesOn := strings.CutSuffix(text, markRest)
+		goesOn = goesOn || needsMore
 		isPrefix := goesOn || !ends
 		switch {
 		case text == "" && (isPrefix || !begins):
-			return grant{patterns: []string{everything(v)}, toDefault: true}
+			return Names{Patterns: []string{Everything(v)}, ToDefault: true}
 		case text == "":
 			continue
 		case strings.ContainsFunc(text, isSpecial):
-			g.narrower = true
+			g.Narrower = true
 		case text == defaultExchange && !goesOn:
-			g.toDefault = true
-		case isPrefix && strings.HasSuffix(text, ".") && keepsPrefix(v, text):
-			g.patterns = append(g.patterns, v.Prefix()+text+">")
-			g.toDefault = g.toDefault || text == declaration.ReservedPrefix
+			g.ToDefault = true
+		case isPrefix && strings.HasSuffix(text, ".") && keepsPrefix(v, text) && !strings.Contains(text, "_"):
+			g.Patterns = append(g.Patterns, v.Prefix()+text+">")
+			g.ToDefault = g.ToDefault || text == declaration.ReservedPrefix
 		case isPrefix && (text == declaration.GeneratedPrefix || text+"-" == declaration.GeneratedPrefix):
-			g.patterns = append(g.patterns, v.Prefix()+declaration.GeneratedPrefix+user+".*")
+			g.Patterns = append(g.Patterns, v.Prefix()+declaration.GeneratedPrefix+user+".*")
+		case isPrefix && withRest && keepsPrefix(v, text):
+			if g.Patterns = append(g.Patterns, v.Prefix()+text+access.Rest); !needsMore && !strings.HasSuffix(text, ".") {
+				g.Patterns = append(g.Patterns, v.Map(text))
+			}
+			g.ToDefault = g.ToDefault || strings.HasPrefix(defaultExchange, text) && (text != defaultExchange || !needsMore)
+			g.underscore = g.underscore || strings.Contains(text, "_")
 		case goesOn, isPrefix && strings.HasSuffix(text, "."):
-			g.narrower = true
+			g.Narrower = true
 		default:
-			g.patterns, g.narrower = append(g.patterns, v.Map(text)), g.narrower || isPrefix
+			g.Patterns, g.Narrower = append(g.Patterns, v.Map(text)), g.Narrower || isPrefix
 		}
-		g.narrower = g.narrower || !begins
+		g.Narrower = g.Narrower || !begins
 	}
 	return g
 }
 
 func isSpecial(r rune) bool { return r < ' ' || r > '~' }
 
-// everything returns the pattern for all names of a virtual host.
-func everything(v vhost.Name) string {
+// Everything returns the pattern for all names of a virtual host.
+func Everything(v vhost.Name) string {
 	if v == vhost.Default {
 		return access.DefaultVhost
 	}
 	return v.Prefix() + access.All
 }
 
-// keepsPrefix reports whether only names with a prefix get native names with it. An underscore in a native
-// name also stands for each character that it cannot have: "a_b.>" covers the queue "a:b.c".
+// keepsPrefix reports whether the names with a prefix get native names with it. With an underscore, others do
+// too: "a_b.>" covers the queue "a:b.c", and only "a_b.**" does not.
 func keepsPrefix(v vhost.Name, prefix string) bool {
-	return !strings.Contains(prefix, "_") && v.Map(prefix+"x") == v.Prefix()+prefix+"x"
+	return v.Map(prefix+"x") == v.Prefix()+prefix+"x"
 }
 
 // spell returns the alternatives of an expression, with markUnknown for each part that is no list of texts.
@@ -108,7 +120,11 @@ func spell(re *syntax.Regexp) (all []string) {
 		return spell(re.Sub[0])
 	case syntax.OpQuest:
 		all = append(spell(re.Sub[0]), "")
-	case syntax.OpStar, syntax.OpPlus:
+	case syntax.OpPlus:
+		if re.Sub[0].Op == syntax.OpAnyCharNotNL {
+			return []string{markMore}
+		}
+	case syntax.OpStar:
 		if re.Sub[0].Op == syntax.OpAnyCharNotNL {
 			return []string{markRest}
 		}
