@@ -95,7 +95,7 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 	if err != nil {
 		return result, err
 	}
-	if d.Blank() && len(d.LeftOut) == 0 && d.users == nil {
+	if d.Blank() && len(d.LeftOut) == 0 && d.users == nil && !d.ofElasticMQ {
 		result.Notes = append(result.Notes, located(d.File, 0, "the file is empty: it defines no queue, topic, exchange or anything else"))
 	}
 	p, err := newPlan(ctx, conn, d, o)

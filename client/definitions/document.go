@@ -27,7 +27,7 @@ type Document struct {
 	Vhosts   []Vhost
 	Policies []Policy
 
-	ofRabbitMQ bool // it is read from a file in its format
+	ofRabbitMQ, ofElasticMQ bool // it is read from a file in that format
 
 	// Notes say what Export or Read has left out. Write ignores them, and Apply repeats them in its Result.
 	Notes []string

@@ -109,7 +109,7 @@ func checkReferences(p *plan, q *Queue) {
 // follow the dead letters by default. A queue of SQS is meant to delete them.
 func (p *plan) noteExpiry(q *Queue) {
 	const key = "expired-to-dlq"
-	if q.Settings.TTL == 0 || q.Settings.ExpiredDead || q.gives(key) || !forwards(&q.Options) {
+	if q.Settings.TTL == 0 || q.Settings.ExpiredDead || q.gives(key) || p.want.ofElasticMQ || !forwards(&q.Options) {
 		return
 	}
 	for label := range q.Options.Labels {

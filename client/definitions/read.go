@@ -12,9 +12,18 @@ import (
 
 // Read parses a file of definitions, and checks all that needs no cluster. The file is YAML or JSON, in
 // UTF-8, or in UTF-16 with a byte-order mark. name is its name in mistakes. The error is an *Error.
-func Read(name string, data []byte) (*Document, error) { return ReadWithin(name, data, Limits{}) }
+//
+// If name ends in ".conf", the file may also be ElasticMQ's configuration, which can refer to environment variables.
+func Read(name string, data []byte) (*Document, error) {
+	d, err := ReadWithin(name, data, Limits{})
+	if err != nil && strings.HasSuffix(name, ".conf") {
+		return readElasticMQ(name, data, err)
+	}
+	return d, err
+}
 
 // ReadWithin is like Read. A file that needs more than the limits allow has a mistake that says so.
+// It is for files of other people, so it reads neither ElasticMQ's configuration nor the environment.
 func ReadWithin(name string, data []byte, limits Limits) (*Document, error) {
 	d, r := &Document{File: name}, newReader()
 	r.limits = limits

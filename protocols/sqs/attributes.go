@@ -10,19 +10,13 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
 // Limits of SQS.
 const (
-	maxDelaySeconds         = 15 * 60
-	maxWaitSeconds          = 20
-	maxVisibilitySeconds    = 12 * 3600
-	minRetentionSeconds     = 60
 	defaultRetentionSeconds = 4 * 86400
-	maxRetentionSeconds     = 14 * 86400
-	minMessageLimit         = 1 << 10
-	maxMessageBytes         = 1 << 20
 	minKeyReuseSeconds      = 60
 	maxKeyReuseSeconds      = 86400
 )
@@ -74,9 +68,9 @@ var queueAttributes = []queueAttribute{
 	visibilityAttribute(),
 	{name: "MessageRetentionPeriod", get: func(q *queue, _ string) string { return strconv.Itoa(q.retentionSeconds()) }, set: setRetention, setting: "ttl"},
 	{name: attrRedrive, values: arnPrefixes, get: redrivePolicyOf, set: setRedrivePolicy, setting: "failure-limit"},
-	labelled(attrDelay, "0", numbers(0, maxDelaySeconds)),
-	labelled(attrWait, "0", numbers(0, maxWaitSeconds)),
-	labelled(attrMaxBytes, strconv.Itoa(maxMessageBytes), numbers(minMessageLimit, maxMessageBytes)),
+	labelled(attrDelay, "0", numbers(0, sqsqueue.MaxDelaySeconds)),
+	labelled(attrWait, "0", numbers(0, sqsqueue.MaxWaitSeconds)),
+	labelled(attrMaxBytes, strconv.Itoa(sqsqueue.MaxMessageBytes), numbers(sqsqueue.MinMessageLimit, sqsqueue.MaxMessageBytes)),
 
 	{name: attrFIFO, get: fifoOf, set: checkFIFO},
 	ofFIFO(labelled(attrByContent, "false", booleans)),
@@ -228,7 +222,7 @@ func (c *call) checkEncryption(q *queue) error {
 // Attributes that are settings or options of FerryMQ.
 
 func visibilityAttribute() queueAttribute {
-	a := labelled(attrVisibility, "", numbers(0, maxVisibilitySeconds))
+	a := labelled(attrVisibility, "", numbers(0, sqsqueue.MaxVisibilitySeconds))
 	store := a.set
 	a.setting = "lease"
 	a.get = func(q *queue, _ string) string { return strconv.Itoa(q.visibilitySeconds()) }
@@ -243,7 +237,7 @@ func visibilityAttribute() queueAttribute {
 // setRetention sets the TTL of new messages. Waiting messages may have a shorter one, so the queue also gets
 // a minimum age, which from then on follows the retention.
 func setRetention(q *queue, value string) error {
-	n, err := parseNumber(value, minRetentionSeconds, maxRetentionSeconds)
+	n, err := parseNumber(value, sqsqueue.MinRetentionSeconds, sqsqueue.MaxRetentionSeconds)
 	if was := q.Settings.TTL; was != 0 && was <= seconds(n) || q.Rules.MinAgeMs != 0 {
 		q.Rules.MinAgeMs = uint64(seconds(n).Milliseconds())
 	}
@@ -259,7 +253,7 @@ func fifoOf(q *queue, _ string) string {
 }
 
 var errFIFOName = wire.InvalidParameterValue.Errorf("a FIFO queue needs both a name that ends in %s and the attribute %s true, "+
-	"and a standard queue neither", fifoSuffix, attrFIFO)
+	"and a standard queue neither", sqsqueue.FIFOSuffix, attrFIFO)
 
 // checkFIFO changes nothing, because the name decides the type of a queue.
 func checkFIFO(q *queue, value string) error {

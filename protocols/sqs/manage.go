@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
@@ -202,7 +203,7 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 	}
 	change := settings.Pick(settings.Of(&q.QueueInfo), flags...).Operation()
 	change.SetLabels, change.RemoveLabels = q.labelsSince(old), q.labelsRemovedSince(old)
-	change.SetLabels[attributeLabel+attrModified] = timestampNow()
+	change.SetLabels[sqsqueue.AttributeLabel+attrModified] = timestampNow()
 	if slices.ContainsFunc(in.Attributes, named(attrRedrive)) {
 		if err := c.checkTarget(q); err != nil {
 			return nil, err

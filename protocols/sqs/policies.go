@@ -10,12 +10,12 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
 // Limits of SQS.
 const (
-	maxReceiveCount   = 1000
 	maxAllowedSources = 10
 	maxPolicyBytes    = 20 << 10
 )
@@ -63,7 +63,7 @@ func setRedrivePolicy(q *queue, value string) error {
 		delete(q.stored, attrRedrive)
 		return nil
 	}
-	limit, err := parseNumber(p.Count.String(), 1, maxReceiveCount)
+	limit, err := parseNumber(p.Count.String(), 1, sqsqueue.MaxReceiveCount)
 	if err != nil {
 		return fmt.Errorf("maxReceiveCount %w", err)
 	}

@@ -7,17 +7,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-)
-
-const (
-	fifoSuffix = ".fifo"
-
-	defaultVisibility = 30 * time.Second
-	dedupWindow       = 5 * time.Minute
-
-	// The names of labels begin with these.
-	attributeLabel = "sqs."
-	tagLabel       = "sqs.tag."
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 )
 
 // queue is a queue as SQS sees it. One from the cache is shared, and must not be changed.
@@ -29,15 +19,7 @@ type queue struct {
 
 // newQueue returns a queue with the settings that make FerryMQ behave like SQS.
 func newQueue(name string) *queue {
-	q := &queue{QueueInfo: client.QueueInfo{Name: name}, stored: map[string]string{}}
-	q.Settings = client.QueueSettings{
-		Lease: defaultVisibility, Retry: client.RetryPolicy{Kind: client.RetryImmediate}, FailureLimit: client.FailureLimitUnlimited,
-		Fair: !q.fifo(),
-	}
-	if q.fifo() {
-		q.Settings.GroupBatch, q.Settings.Dedup, q.Settings.DedupCapacity = maxBatch, dedupWindow, client.MaxDedupCapacity
-	}
-	return q
+	return &queue{QueueInfo: client.QueueInfo{Name: name, Settings: sqsqueue.Settings(name)}, stored: map[string]string{}}
 }
 
 // readQueue asks the cluster for a queue, which needs any one right on it. A user with manage can write
@@ -53,7 +35,7 @@ func (c *call) readQueue(name string) (*queue, error) {
 	}
 	q := &queue{QueueInfo: info, stored: map[string]string{}}
 	for _, a := range queueAttributes {
-		if label, ok := labels[attributeLabel+a.name]; ok && a.values != nil {
+		if label, ok := labels[sqsqueue.AttributeLabel+a.name]; ok && a.values != nil {
 			if value, err := a.values(label); err == nil {
 				q.stored[a.name] = value
 			}
@@ -72,7 +54,7 @@ func (q *queue) labelsSince(old *queue) map[string]string {
 	labels := map[string]string{}
 	for name, value := range q.stored {
 		if value != old.stored[name] {
-			labels[attributeLabel+name] = value
+			labels[sqsqueue.AttributeLabel+name] = value
 		}
 	}
 	return labels
@@ -82,13 +64,13 @@ func (q *queue) labelsSince(old *queue) map[string]string {
 func (q *queue) labelsRemovedSince(old *queue) (labels []string) {
 	for name := range old.stored {
 		if q.stored[name] == "" {
-			labels = append(labels, attributeLabel+name)
+			labels = append(labels, sqsqueue.AttributeLabel+name)
 		}
 	}
 	return labels
 }
 
-func isFIFO(name string) bool { return strings.HasSuffix(name, fifoSuffix) }
+func isFIFO(name string) bool { return strings.HasSuffix(name, sqsqueue.FIFOSuffix) }
 
 func (q *queue) fifo() bool { return isFIFO(q.Name) }
 
@@ -101,7 +83,7 @@ func (q *queue) number(attribute string, fallback int) int {
 
 func (q *queue) delaySeconds() int { return q.number(attrDelay, 0) }
 func (q *queue) waitSeconds() int  { return q.number(attrWait, 0) }
-func (q *queue) maxBytes() int     { return q.number(attrMaxBytes, maxMessageBytes) }
+func (q *queue) maxBytes() int     { return q.number(attrMaxBytes, sqsqueue.MaxMessageBytes) }
 
 func (q *queue) dedupByContent() bool { return q.stored[attrByContent] == "true" }
 func (q *queue) dedupByGroup() bool   { return q.stored[attrScope] == scopeGroup }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -48,9 +49,9 @@ type receiveResult struct {
 
 func receiveMessage(c *call, in *receiveInput) (any, error) {
 	if err := cmp.Or(
-		inRange("MaxNumberOfMessages", in.MaxNumberOfMessages, 1, maxBatch),
-		inRange("VisibilityTimeout", in.VisibilityTimeout, 0, maxVisibilitySeconds),
-		inRange("WaitTimeSeconds", in.WaitTimeSeconds, 0, maxWaitSeconds)); err != nil {
+		inRange("MaxNumberOfMessages", in.MaxNumberOfMessages, 1, sqsqueue.MaxBatch),
+		inRange("VisibilityTimeout", in.VisibilityTimeout, 0, sqsqueue.MaxVisibilitySeconds),
+		inRange("WaitTimeSeconds", in.WaitTimeSeconds, 0, sqsqueue.MaxWaitSeconds)); err != nil {
 		return nil, err
 	}
 	q, _, err := c.prepare(in.queueRef, 0, nil)
@@ -63,7 +64,7 @@ func receiveMessage(c *call, in *receiveInput) (any, error) {
 		origins := c.originsOf(taken, system)
 		for i := range taken {
 			r := receivedOf(&taken[i], system, in.wants)
-			if body := taken[i].Body; len(body) > maxMessageBytes && len(r.Body) > len(body) {
+			if body := taken[i].Body; len(body) > sqsqueue.MaxMessageBytes && len(r.Body) > len(body) {
 				c.request.KeepLarge(len(r.Body)) // its copy in base64
 			}
 			if origin := origins[taken[i].ID]; origin != "" {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
@@ -80,8 +81,8 @@ func sendMessageBatch(c *call, in *sendBatchInput) (any, error) {
 		list[i] = &in.Entries[i].outgoing
 		size += list[i].size()
 	}
-	if size > maxMessageBytes {
-		return nil, wire.BatchRequestTooLong.Errorf("the messages of a batch may have %d bytes together, and these have %d", maxMessageBytes, size)
+	if size > sqsqueue.MaxMessageBytes {
+		return nil, wire.BatchRequestTooLong.Errorf("the messages of a batch may have %d bytes together, and these have %d", sqsqueue.MaxMessageBytes, size)
 	}
 	results, errs, err := c.send(in.queueRef, list)
 	if err != nil {
@@ -125,7 +126,7 @@ func (c *call) send(ref queueRef, list []*outgoing) (results []sent, errs []erro
 // OpenTelemetry pass it on. It leaves out large messages, which might not fit with it.
 func (c *call) addTrace(m *client.Message) {
 	trace := c.request.HTTP.Header.Get("X-Amzn-Trace-Id")
-	if trace != "" && len(trace) <= maxTraceBytes && isText(trace) && len(m.Body) <= maxMessageBytes/2 && m.Header.Get(traceHeader) == "" {
+	if trace != "" && len(trace) <= maxTraceBytes && isText(trace) && len(m.Body) <= sqsqueue.MaxMessageBytes/2 && m.Header.Get(traceHeader) == "" {
 		m.Header.Set(traceHeader, trace)
 	}
 }
@@ -241,7 +242,7 @@ func (o *outgoing) checkDelay(q *queue) error {
 	if q.fifo() && o.DelaySeconds != nil && *o.DelaySeconds != 0 {
 		return wire.InvalidParameterValue.Errorf("a message of a FIFO queue cannot have DelaySeconds: set it on the queue")
 	}
-	return inRange("DelaySeconds", o.DelaySeconds, 0, maxDelaySeconds)
+	return inRange("DelaySeconds", o.DelaySeconds, 0, sqsqueue.MaxDelaySeconds)
 }
 
 func (o *outgoing) header() (client.Header, error) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
@@ -59,7 +60,7 @@ func (v visibilityChange) item(q *queue) (none client.Settlement, _ error) {
 	case v.VisibilityTimeout == nil:
 		return none, missing("VisibilityTimeout")
 	case *v.VisibilityTimeout != 0:
-		return h.Extend(seconds(*v.VisibilityTimeout)), inRange("VisibilityTimeout", v.VisibilityTimeout, 0, maxVisibilitySeconds)
+		return h.Extend(seconds(*v.VisibilityTimeout)), inRange("VisibilityTimeout", v.VisibilityTimeout, 0, sqsqueue.MaxVisibilitySeconds)
 	}
 	var delay time.Duration
 	if q.Settings.Retry.Kind != client.RetryImmediate {

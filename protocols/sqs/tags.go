@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
@@ -37,7 +38,7 @@ func checkTags(tags []tag) error {
 func tagLabels(tags []tag) map[string]string {
 	labels := make(map[string]string, len(tags))
 	for _, t := range tags {
-		labels[tagLabel+t.Key] = t.Value
+		labels[sqsqueue.TagLabel+t.Key] = t.Value
 	}
 	return labels
 }
@@ -46,7 +47,7 @@ func tagLabels(tags []tag) map[string]string {
 func (c *call) readTags(name string) (tags []tag, _ error) {
 	labels, err := c.conn.QueueLabels(c.context(), name)
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		if key, ok := strings.CutPrefix(label, tagLabel); ok {
+		if key, ok := strings.CutPrefix(label, sqsqueue.TagLabel); ok {
 			tags = append(tags, tag{key, labels[label]})
 		}
 	}
@@ -103,7 +104,7 @@ func untagQueue(c *call, in *untagInput) (any, error) {
 	}
 	var change client.OptionsChange
 	for _, key := range in.TagKeys {
-		change.RemoveLabels = append(change.RemoveLabels, tagLabel+key)
+		change.RemoveLabels = append(change.RemoveLabels, sqsqueue.TagLabel+key)
 	}
 	return nil, changeLabels(c.context(), c.conn, name, change)
 }

@@ -90,7 +90,7 @@ status_of() { curl -s --noproxy '*' -m 20 -o /dev/null -w '%{http_code}\n' "$@";
 
 example 1 >"$work/rabbitmq.yml"
 example 2 >"$work/elasticmq.yml"
-example 3 >"$work/queues.yml"
+sed -n '/^queues {/,/^}/p' docs/guides/container.md >"$work/elasticmq.conf"
 cp scripts/container/definitions.json "$work"
 
 run send

@@ -28,7 +28,6 @@ var mountWarnings = []struct{ path, text string }{
 	{"/var/lib/rabbitmq/mnesia/*@*", "RabbitMQ's queues, users and messages are not read: see docs/guides/rabbitmq.md to bring them over"},
 	{rabbitConf, "only the default user, the default vhost and the path of the definitions count"},
 	{"/etc/rabbitmq/rabbitmq.config", "it is not read: set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
-	{"/opt/elasticmq.conf", "it is not read: write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
 }
 
 // variableWarnings says what FerryMQ does not take from a variable of Bitnami's image.

@@ -1,0 +1,165 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/sqsqueue"
+	"github.com/ferrymq/ferrymq/internal/text/hocon"
+)
+
+const maxElasticMQBytes = 1 << 20
+
+// elasticReader turns ElasticMQ's configuration into the queues that CreateQueue of SQS would make.
+type elasticReader struct {
+	mistakes
+	d *Document
+}
+
+// readElasticMQ returns the error other if the file has lists at its top, as the other formats do.
+func readElasticMQ(name string, data []byte, other error) (*Document, error) {
+	r := elasticReader{d: &Document{File: name, ofElasticMQ: true}}
+	text, ok := decode(&r.mistakes, data)
+	if !ok {
+		return nil, other
+	} else if len(text) > maxElasticMQBytes {
+		r.atLine(0, "ElasticMQ's configuration may have at most %d bytes", maxElasticMQBytes)
+		return nil, r.err(name, client.ErrInvalid)
+	}
+	root, err := hocon.Parse(strings.ToValidUTF8(string(text), "\ufffd"), os.LookupEnv)
+	if e, ok := errors.AsType[*hocon.Error](err); ok {
+		r.atLine(e.Line, "read as ElasticMQ's configuration: %s", e.Text)
+		return nil, r.err(name, client.ErrInvalid)
+	}
+	for _, key := range append(keysOf(sections), "users") {
+		if v := root.Get(key); v != nil && v.Items != nil {
+			return nil, other
+		}
+	}
+	r.read(root)
+	check(&r.mistakes, r.d)
+	if err := r.err(name, client.ErrInvalid); err != nil {
+		return nil, err
+	}
+	return r.d, nil
+}
+
+func (r *elasticReader) read(root *hocon.Value) {
+	if v := root.Get("rest-sqs", "bind-port"); v != nil && v.Text != "9324" {
+		r.note(v, "bind-port is ignored: set FERRY_API=:%s", printable(v.Text))
+	}
+	if v := root.Get("auto-create-queues", "enabled"); r.isOn("auto-create-queues", v) {
+		r.note(v, "auto-create-queues is not supported: list each queue, or call CreateQueue")
+	}
+	queues := root.Get("queues")
+	if queues == nil {
+		return
+	}
+	for _, key := range r.keys("queues", queues) {
+		r.readQueue(queues, key)
+	}
+}
+
+// nameOf returns the name of the queue with a key.
+func (r *elasticReader) nameOf(queues *hocon.Value, key string) string {
+	if v := queues.Get(key, "fifo"); v != nil && v.Fields != nil {
+		r.atLine(v.Line, "a name with a dot needs quotes: %q", key+sqsqueue.FIFOSuffix)
+	} else if r.isOn("fifo", v) {
+		return strings.TrimSuffix(key, sqsqueue.FIFOSuffix) + sqsqueue.FIFOSuffix
+	}
+	return key
+}
+
+func (r *elasticReader) readQueue(queues *hocon.Value, name string) {
+	entry, labels := queues.Get(name), map[string]string{}
+	q := Queue{Position: Position{Line: entry.Line}, Name: r.nameOf(queues, name)}
+	q.Settings, q.Options.Labels = sqsqueue.Settings(q.Name), labels
+	label := func(attribute string, n int) int {
+		labels[sqsqueue.AttributeLabel+attribute] = strconv.Itoa(n)
+		return n
+	}
+	for _, key := range r.keys(q.subject().String(), entry) {
+		switch v, at := entry.Get(key), fmt.Sprintf("%v: %s", q.subject(), printable(key)); key { // ElasticMQ 2 has the keys with hyphens
+		case "defaultVisibilityTimeout", "default-visibility-timeout":
+			n := label("VisibilityTimeout", r.number(at, v, hocon.Seconds, 0, sqsqueue.MaxVisibilitySeconds))
+			q.Settings.Lease = max(time.Duration(n)*time.Second, client.MinLease)
+		case "delay":
+			label("DelaySeconds", r.number(at, v, hocon.Seconds, 0, sqsqueue.MaxDelaySeconds))
+		case "receiveMessageWait", "receive-message-wait":
+			label("ReceiveMessageWaitTimeSeconds", r.number(at, v, hocon.Seconds, 0, sqsqueue.MaxWaitSeconds))
+		case "maximum-message-size":
+			label("MaximumMessageSize", r.number(at, v, hocon.Bytes, sqsqueue.MinMessageLimit, sqsqueue.MaxMessageBytes))
+		case "message-retention-period":
+			q.Settings.TTL = time.Duration(r.number(at, v, hocon.Seconds, sqsqueue.MinRetentionSeconds, sqsqueue.MaxRetentionSeconds)) * time.Second
+		case "contentBasedDeduplication", "content-based-deduplication":
+			if r.isOn(at, v) && strings.HasSuffix(q.Name, sqsqueue.FIFOSuffix) {
+				labels[sqsqueue.AttributeLabel+"ContentBasedDeduplication"] = "true"
+			}
+		case "deadLettersQueue", "dead-letters-queue":
+			target, count := v.Get("name"), cmp.Or(v.Get("max-receive-count"), v.Get("maxReceiveCount"))
+			if !target.IsText() || count == nil {
+				r.atLine(v.Line, "%s: want name and maxReceiveCount", at)
+				continue
+			}
+			q.Options.DeadLetterTarget, q.Settings.FailureLimit = r.nameOf(queues, target.Text), r.number(at, count, hocon.Int, 1, sqsqueue.MaxReceiveCount)
+		case "tags":
+			for _, tag := range r.keys(at, v) {
+				if labels[sqsqueue.TagLabel+tag] = v.Get(tag).Text; !v.Get(tag).IsText() {
+					r.atLine(v.Get(tag).Line, "%s: want a text for %s", at, printable(tag))
+				}
+			}
+		case "copyTo", "copy-to", "moveTo", "move-to":
+			if v.Text != "" {
+				r.note(v, "%s is not supported: messages stay in this queue, and %s gets none", at, printable(v.Text))
+			}
+		case "fifo", "created", "lastModified", "last-modified":
+		default:
+			r.note(v, "%s is an unknown key, and is ignored", at)
+		}
+	}
+	r.d.Queues = append(r.d.Queues, q)
+}
+
+func (r *elasticReader) note(v *hocon.Value, format string, args ...any) {
+	if len(r.d.Notes) < maxMistakes {
+		r.d.Notes = append(r.d.Notes, located(r.d.File, v.Line, shortened(fmt.Sprintf(format, args...), maxMistakeBytes)))
+	}
+}
+
+// keys returns the keys of an object that are not null, in order.
+func (r *elasticReader) keys(at string, v *hocon.Value) []string {
+	if v.Fields == nil {
+		r.atLine(v.Line, "%s: want { ... }", at)
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(v.Fields)), func(key string) bool { return v.Fields[key] == nil })
+}
+
+func (r *elasticReader) isOn(at string, v *hocon.Value) bool {
+	if v == nil || slices.Contains([]string{"false", "no", "off"}, v.Text) {
+		return false
+	}
+	if !slices.Contains([]string{"true", "yes", "on"}, v.Text) {
+		r.atLine(v.Line, "%s: want true or false", at)
+	}
+	return true
+}
+
+// number returns the nearest value that SQS allows, because ElasticMQ does not check those of its file.
+func (r *elasticReader) number(at string, v *hocon.Value, convert func(string) (int, error), least, most int) int {
+	n, err := convert(v.Text)
+	allowed := min(max(n, least), most)
+	if err != nil {
+		r.atLine(v.Line, "%s: %v, not %.64q", at, err, v.Text)
+	} else if n != allowed {
+		r.note(v, "%s: SQS allows %d to %d, so %d is used in place of %d", at, least, most, allowed, n)
+	}
+	return allowed
+}
