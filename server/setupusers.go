@@ -24,9 +24,6 @@ import (
 // guest is RabbitMQ's default for both name and password.
 const guest = "guest"
 
-// nodeUserPrefix begins the name of the administrator for commands beside a node of `ferry server`.
-const nodeUserPrefix = "ferry-node_"
-
 // CredentialsFile is in the data folder while commands on the node's machine have no other way to log in.
 const CredentialsFile = "local.cred"
 
@@ -130,7 +127,7 @@ func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *a
 	case ofDev != "":
 		return s.writeCredentials(ctx, conn, rules(), access.DevUser, ofDev)
 	case addsUsers && s.conf.TLSCert == "" && !slices.ContainsFunc(rules().Document().Users, canManage):
-		user := access.UserFor(nodeUserPrefix + s.conf.Node)
+		user := access.UserFor(access.NodeUserPrefix + s.conf.Node)
 		if u := rules().User(user); u != nil && !u.Admin {
 			s.log.Warn("commands cannot log in, because this user is no administrator: start the node with --secure", "user", user)
 			return nil
@@ -157,7 +154,7 @@ func (s *setup) logDefaultUser(rules *access.Rules) {
 // canManage reports whether a user is an administrator to whom an operator has given a token. Commands
 // take no password.
 func canManage(u access.User) bool {
-	return u.Admin && len(u.Tokens) > 0 && !strings.HasPrefix(u.Name, nodeUserPrefix)
+	return u.Admin && len(u.Tokens) > 0 && !strings.HasPrefix(u.Name, access.NodeUserPrefix)
 }
 
 // firstUsers are the users of the environment and the file.

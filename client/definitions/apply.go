@@ -27,6 +27,9 @@ type Options struct {
 	// Users also adds the users of a file of RabbitMQ's, with their passwords and permissions. It changes
 	// no existing user, and needs the right admin, also in a dry run.
 	Users bool
+	// UpdateUsers is like Users, and also gives existing users the passwords and permissions of the file. It
+	// needs Force to stop a binding or the like, or to remove the last administrator.
+	UpdateUsers bool
 }
 
 // Result has the changes of Apply, in the order in which they are begun.
@@ -98,7 +101,11 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 	if d.Blank() && len(d.LeftOut) == 0 && d.users == nil && !d.ofElasticMQ {
 		result.Notes = append(result.Notes, located(d.File, 0, "the file is empty: it defines no queue, topic, exchange or anything else"))
 	}
+	o.Users = o.Users || o.UpdateUsers
 	p, err := newPlan(ctx, conn, d, o)
+	if err == nil && d.edits != nil && len(p.losses) > 0 {
+		d, p, err = withoutLosses(ctx, *d, p)
+	}
 	if err != nil {
 		return result, err
 	}
@@ -109,7 +116,7 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 	result.Changes = append(result.Changes, p.changes()...)
 	// Programs may have declared queues between the plan and a change of the policies.
 	if err == nil && !o.DryRun && (p.mayLoseExchanges() || len(p.phases[phasePolicies]) > 0) {
-		if p, err = newPlan(ctx, conn, d, o); err == nil {
+		if p, err = newPlan(ctx, conn, d, o); err == nil && (d.edits == nil || len(p.losses) == 0) {
 			err = run(ctx, p.phases[:])
 			result.Changes = append(result.Changes, p.changes()...)
 		}
@@ -130,8 +137,8 @@ func checked(d *Document, o Options) (*Document, error) {
 	case o.Prefix != "" && o.Prefix != d.Prefix:
 		m.atLine(0, "the file has the prefix %q, not %q", d.Prefix, o.Prefix)
 	}
-	if o.Force && !o.Prune {
-		m.atLine(0, "force has an effect only with prune")
+	if o.Force && !o.Prune && !o.UpdateUsers {
+		m.atLine(0, "force has an effect only with prune, or with an update of users")
 	}
 	if o.Prune && d.Blank() {
 		m.atLine(0, "the file is empty, so prune would permanently delete everything; if you mean that, write `queues: []`")

@@ -11,4 +11,5 @@
 //
 // Start reading at Document. The tables in fields.go have every key of the file: reading, writing and
 // comparing all follow them. state.go reads a cluster, plan.go finds the changes, and apply.go makes them.
+// edits.go limits them for a node that starts with an edited file.
 package definitions

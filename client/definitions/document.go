@@ -35,6 +35,7 @@ type Document struct {
 	LeftOut []Mistake
 
 	users *rabbitmq.Users // a pointer, so that a printed document shows no password
+	edits *edits          // nil outside of ApplyEdits
 }
 
 // Blank reports whether the document has no list at all. An empty list says that there shall be nothing.

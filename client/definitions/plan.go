@@ -30,6 +30,7 @@ const (
 	phaseRoutes                    // bindings and schedules need both ends
 	phaseRouted                    // updates of queues with a dead-letter exchange, which deletes letters until it has its bindings
 	phaseUsers                     // last, so that their programs find everything
+	phaseUserUpdates               // a new user may replace an administrator
 	phasePruneRoutes               // nothing is deleted before all else is done
 	phasePruneQueues               // no binding or schedule fills them any more
 	phasePruneSources              // topics and exchanges, which are unused now

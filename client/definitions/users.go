@@ -49,7 +49,7 @@ func (d *Document) newUsers(have *access.Document, x *access.Extras) (users []ra
 	return users, notes
 }
 
-// planUsers adds the users of a file of RabbitMQ's that the cluster lacks.
+// planUsers adds the users of a file of RabbitMQ's that the cluster lacks, and may update the others.
 func planUsers(ctx context.Context, p *plan) error {
 	switch {
 	case p.want.users == nil, p.o.OnlyMissing && !p.o.Users:
@@ -72,7 +72,8 @@ func planUsers(ctx context.Context, p *plan) error {
 	} else if err != nil {
 		return err
 	}
-	users, notes := p.want.ForMachineVersion(version).newUsers(&have.Document, &have.Extras)
+	missing, existing := p.divideUsers(*p.want.ForMachineVersion(version), &have)
+	users, notes := missing.newUsers(&have.Document, &have.Extras)
 	if p.notes = append(p.notes, notes...); have.User(access.AnonymousUser) != nil {
 		p.notes = append(p.notes, "clients without a password still get in, as the user anonymous: "+
 			"once an administrator can log in, run `ferry user remove anonymous`")
@@ -95,8 +96,9 @@ func planUsers(ctx context.Context, p *plan) error {
 	}
 	if err := have.Document.Validate(); err != nil {
 		p.atLine(0, "%v", err)
+		return nil
 	}
-	return nil
+	return planUserUpdates(ctx, p, &have, existing, users)
 }
 
 func hasLogin(d *access.Document, x *access.Extras, login string) bool {

@@ -21,6 +21,8 @@ const (
 	AnonymousUser = "anonymous"
 	// DevUser is the administrator that a closed `ferry dev` adds for the commands that run beside it.
 	DevUser = "ferry-dev"
+	// NodeUserPrefix begins the name of the administrator for commands beside a node of `ferry server`.
+	NodeUserPrefix = "ferry-node_"
 )
 
 // WarningOpen is the warning of a node that other machines can reach while AnonymousUser is an

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/pbkdf2"
 	"crypto/rand"
@@ -145,6 +146,29 @@ func (p Password) Prove(password Secret) Secret {
 
 // Matches reports whether the password is right.
 func (p Password) Matches(password Secret) bool { return !p.Prove(password).IsZero() }
+
+// IsFrom reports whether RabbitPassword has made the password of these fields.
+func (p Password) IsFrom(algorithm string, hash Secret) bool {
+	_, saltText, _ := p.parts()
+	salt, _ := hex.DecodeString(saltText) // passwordOf refuses a wrong one
+	data, err := base64.StdEncoding.DecodeString(hash.Reveal())
+	if err != nil || len(data) < rabbitSaltBytes || !bytes.HasPrefix(salt, data[:rabbitSaltBytes]) {
+		return false
+	}
+	made, err := passwordOf(p.Login, p.User, algorithm, salt, data[rabbitSaltBytes:])
+	return err == nil && made.Hash == p.Hash
+}
+
+// SlowHash returns a hash from which a secret is as hard to guess as from that of NewPassword. It takes the
+// salt of an earlier result, if there is one, so the two are equal if the secrets are.
+func SlowHash(secret Secret, earlier string) string {
+	_, saltText, _ := Password{Hash: earlier}.parts()
+	salt, err := hex.DecodeString(saltText)
+	if err != nil || len(salt) != saltBytes {
+		salt = newSalt(nil)
+	}
+	return fmt.Sprintf("%s$%x$%x", ownScheme, salt, schemes[ownScheme](salt, []byte(secret.Reveal())))
+}
 
 // UserFor returns a name for the user of a login name: the same if that is possible, and otherwise a
 // similar one that ends with a hash.

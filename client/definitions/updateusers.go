@@ -1,0 +1,191 @@
+package definitions
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+	"github.com/ferrymq/ferrymq/internal/admin/guard"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// userUpdate gives an existing user the password of a file, its rights, or both.
+type userUpdate struct {
+	rabbitmq.User
+	password, rights bool
+}
+
+// divideUsers returns the document with the users to add, and the users to update or nil.
+func (p *plan) divideUsers(d Document, have *client.Access) (*Document, *rabbitmq.Users) {
+	if !p.o.UpdateUsers {
+		return &d, nil
+	}
+	counts := func(login string) bool {
+		return d.edits == nil || p.updates(userKey(kindUser, login)) || p.updates(userKey(kindPassword, login))
+	}
+	exists := func(login string) bool { // an operator may have given the login name to another user
+		name, password := access.UserFor(login), have.Extras.Password(login)
+		return have.User(name) != nil && (password == nil || password.User == name)
+	}
+	all := d.users.Only(counts)
+	d.users = all.Only(func(login string) bool { return !exists(login) })
+	return &d, all.Only(exists)
+}
+
+// planUserUpdates plans the updates of existing users. have also has those that the plan adds.
+func planUserUpdates(ctx context.Context, p *plan, have *client.Access, existing *rabbitmq.Users, added []rabbitmq.User) error {
+	if existing == nil {
+		return nil
+	}
+	for _, u := range added { // one may be the next administrator
+		have.Extras.SetPassword(access.Password{Login: u.Login, User: u.Name})
+	}
+	updates := p.userUpdates(have, existing)
+	store := sync.OnceValue(func() error { return p.storeUsers(ctx, updates) })
+	for i := range updates {
+		u := &updates[i]
+		s, old := subject{Position{Line: u.Line}, kindUser, u.Name}, *have.User(u.Name)
+		switch err := p.setRights(ctx, &have.Document, &have.Extras, *u); {
+		case err == nil:
+		case !errors.Is(err, client.ErrInUse) && !errors.Is(err, client.ErrInvalid):
+			return err
+		case p.want.edits == nil:
+			p.add(s, "", "%s", plainError.Replace(err.Error()))
+		default:
+			u.rights = false
+			p.want.edits.holdBack(userKey(kindUser, u.Login))
+			p.note(s, "", "its tags and permissions are not applied: %s", plainError.Replace(err.Error()))
+		}
+		if u.rights && u.Narrower {
+			p.narrower++
+		}
+		if u.password || u.rights {
+			p.change(phaseUserUpdates, Update, s, u.differences(old)).then("", func(context.Context) error { return store() })
+		}
+	}
+	return nil
+}
+
+// userUpdates returns the users that differ, the administrators first.
+func (p *plan) userUpdates(have *client.Access, existing *rabbitmq.Users) (all []userUpdate) {
+	entries := existing.Entries()
+	users, remarks := existing.Translate(func(string) bool { return false })
+	for _, r := range remarks {
+		p.notes = append(p.notes, located(p.want.File, r.Line, r.Text))
+	}
+	for _, user := range users {
+		u, old, password := userUpdate{User: user}, have.User(user.Name), have.Extras.Password(user.Login)
+		same := bytes.Equal(access.Document{Users: []access.User{*old}}.Encode(), access.Document{Users: []access.User{u.over(old)}}.Encode())
+		u.password = p.updates(userKey(kindPassword, u.Login)) && !entries[u.Login].Has(password)
+		u.rights = p.updates(userKey(kindUser, u.Login)) && (!same || password != nil && password.Scope != u.Scope)
+		if delete(entries, u.Login); u.rights && u.Admin {
+			all = slices.Insert(all, 0, u)
+		} else if u.password || u.rights {
+			all = append(all, u)
+		}
+	}
+	for _, login := range slices.Sorted(maps.Keys(entries)) {
+		p.note(subject{kind: kindUser, name: access.UserFor(login)}, "", "it keeps its password and rights, because its entry is left out: see ferry user remove")
+		if e := p.want.edits; e != nil {
+			e.holdBack(userKey(kindUser, login))
+			e.holdBack(userKey(kindPassword, login))
+		}
+	}
+	return all
+}
+
+// over returns the user of the file, with the parts of an existing one that no file has.
+func (u *userUpdate) over(old *access.User) access.User {
+	next := u.User.User
+	next.Tokens, next.PublishRate = old.Tokens, old.PublishRate
+	return next
+}
+
+func (u *userUpdate) differences(old access.User) (all []difference) {
+	if u.rights {
+		all = describeUser(&u.User)
+		for _, was := range describeUser(&rabbitmq.User{User: old, Login: u.Login}) {
+			if i := slices.IndexFunc(all, func(d difference) bool { return d.Key == was.Key }); i >= 0 {
+				all[i].From = was.To
+			} else {
+				all = append(all, difference{Difference: Difference{Key: was.Key, From: was.To}})
+			}
+		}
+	}
+	if u.password {
+		all = append(all, difference{Difference: Difference{kindPassword, hiddenName, "(that of the file)"}})
+	}
+	return slices.DeleteFunc(all, func(d difference) bool { return d.From == d.To })
+}
+
+// setRights gives users their rights, or changes nothing. It returns client.ErrInUse if that needs force.
+func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extras, updates ...userUpdate) error {
+	next, scoped := access.Document{Users: slices.Clone(d.Users)}, x.Clone()
+	for _, u := range updates {
+		if old := next.User(u.Name); old == nil {
+			return fmt.Errorf("%w: another client has just removed %s: apply again", client.ErrConflict, u.Name)
+		} else if u.rights {
+			if *old = u.over(old); scoped.Password(u.Login) != nil {
+				scoped.Password(u.Login).Scope = u.Scope
+			}
+		}
+	}
+	if err := next.Validate(); err != nil {
+		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
+	}
+	if !p.o.Force {
+		var harm string // force permits both, so the user must see both
+		if hasAdministrator(*d, x) && !hasAdministrator(next, &scoped) {
+			harm = "it is the last administrator\n"
+		}
+		stops, unchecked, err := guard.Stops(ctx, p.conn, d.Encode(), &next)
+		if err != nil {
+			return err
+		}
+		if harm += stops + unchecked; harm != "" {
+			return fmt.Errorf("%w, so it needs --force: %s", client.ErrInUse, strings.TrimSpace(harm))
+		}
+	}
+	*d, *x = next, scoped
+	return nil
+}
+
+// hasAdministrator does not count the users that nodes add for the commands on their own machines.
+func hasAdministrator(d access.Document, x *access.Extras) bool {
+	d.Users = slices.DeleteFunc(slices.Clone(d.Users), func(u access.User) bool {
+		return u.Name == access.DevUser || strings.HasPrefix(u.Name, access.NodeUserPrefix)
+	})
+	return guard.HasAdministrator(&d, x.Passwords)
+}
+
+// storeUsers makes all updates in one operation.
+func (p *plan) storeUsers(ctx context.Context, updates []userUpdate) error {
+	var passwords []access.Password
+	for _, u := range updates { // hashing is too slow for the time of an operation
+		if u.password && ctx.Err() == nil {
+			password, err := u.Password()
+			if err != nil {
+				return err
+			}
+			password.Scope = u.Scope
+			passwords = append(passwords, password)
+		}
+	}
+	_, err := p.conn.ChangeExtras(ctx, func(d *access.Document, x *access.Extras) error {
+		for _, password := range passwords {
+			if old := x.Password(password.Login); old != nil {
+				password.Scope = old.Scope // it follows the rights
+			}
+			x.SetPassword(password)
+		}
+		return p.setRights(ctx, d, x, updates...)
+	})
+	return err
+}
