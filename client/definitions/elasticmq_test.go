@@ -11,7 +11,7 @@ import (
 )
 
 func TestElasticMQSettingsWithoutEffectHaveNotes(t *testing.T) {
-	d, err := definitions.Read("e.conf", []byte("\ufeffrest-sqs.bind-port = 4566\r\nauto-create-queues.enabled = true\r\n"+
+	d, err := definitions.Read("E.CONF", []byte("\ufeffrest-sqs.bind-port = 4566\r\nauto-create-queues.enabled = true\r\n"+
 		"queues.a { copyTo = b, deadLetterQueue {}, receiveMessageWait = 1m }"))
 	require.NoError(t, err)
 	assert.Regexp(t, "FERRY_API=:4566.*:2: auto-create.*:3: queue a: copyTo.*deadLetterQueue is an unknown.*20 is used", strings.Join(d.Notes, " "))

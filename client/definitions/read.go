@@ -16,7 +16,7 @@ import (
 // If name ends in ".conf", the file may also be ElasticMQ's configuration, which can refer to environment variables.
 func Read(name string, data []byte) (*Document, error) {
 	d, err := ReadWithin(name, data, Limits{})
-	if err != nil && strings.HasSuffix(name, ".conf") {
+	if err != nil && strings.HasSuffix(strings.ToLower(name), ".conf") {
 		return readElasticMQ(name, data, err)
 	}
 	return d, err
