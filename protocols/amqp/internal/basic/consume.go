@@ -23,8 +23,8 @@ const (
 	consumerBytes = 4<<10 + leastCredit*unackedBytes
 	// shortTTL is a time to live that can end while the credit of a consumer grows.
 	shortTTL = time.Second
-	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, Celery expects running
-	// consumers to follow a prefetch without the flag global: it raises it for each task with a countdown.
+	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, Celery expects a
+	// prefetch without the flag global to limit the whole channel, and raises it for each task with a countdown.
 	pyAMQP = "py-amqp"
 )
 
@@ -35,6 +35,7 @@ type consumer struct {
 	noAck    bool
 	acksLate bool // its automatic acks may wait
 	prefetch int  // its own; 0: no limit
+	separate bool // see hasSeparatePrefetch
 	credit   *credit
 	stream   *client.Stream
 
@@ -93,6 +94,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 		start = startOf(&q)
 		c.acksLate = start == firstCredit && allowsLateAcks(&q) // a queue that drops needs all of the credit
 	}
+	c.separate = s.link.Product == pyAMQP && !c.noAck && s.hasSeparatePrefetch(ctx, c.from)
 	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), start)
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
@@ -121,6 +123,17 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	c.credit.start(func(a allowance) error { return c.stream.SetCredit(s.link.Context, a.messages, a.bytes) })
 	s.deliverer.start(c)
 	return nil
+}
+
+// hasSeparatePrefetch reports whether a consumer of py-amqp does not share a prefetch without the flag global.
+// Nameko reads replies from a temporary queue while its requests use the whole prefetch, so sharing would
+// deadlock it. Consumers of quorum queues never share a prefetch in RabbitMQ.
+func (s *consumers) hasSeparatePrefetch(ctx context.Context, from source) bool {
+	if from.quorum {
+		return true
+	}
+	q, err := s.link.Client.Queue(ctx, from.native)
+	return err != nil || q.Rules.Owned || q.Rules.AutoDelete || q.Rules.ExpiresAfterMs > 0
 }
 
 // sourceOf checks a basic.consume and returns its queue. For direct replies it creates one.
@@ -216,7 +229,7 @@ func (s *consumers) closed(c *consumer, why error) {
 }
 
 // qos serves basic.qos. As in RabbitMQ, a prefetch without the flag global is for each later consumer, and
-// removes that of the channel. For py-amqp it is for each running consumer too.
+// removes that of the channel. For py-amqp it is for running consumers too, and they share it.
 func (s *consumers) qos(ctx context.Context, m *frame.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return frame.Errorf(frame.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
@@ -235,7 +248,11 @@ func (s *consumers) qos(ctx context.Context, m *frame.BasicQos) error {
 			lowered = append(lowered, done)
 		}
 	}
-	s.deliverer.setPrefetch(s.perChannel)
+	if s.link.Product == pyAMQP && s.perChannel == 0 {
+		s.deliverer.setPrefetch(s.perConsumer, false)
+	} else {
+		s.deliverer.setPrefetch(s.perChannel, true)
+	}
 	if err := awaitAll(ctx, lowered); err != nil { // else the cluster may assign a message that is only held back
 		return err
 	}

@@ -58,8 +58,35 @@ func TestConsume(t *testing.T) {
 			celery.expect(deliveries, "e")
 			require.Equal(t, 1, celery.ready())
 		},
-		"each consumer of py-amqp has the whole prefetch": func(t *testing.T, p *program) {
-			replies := p.withQueue(".replies", nil)
+		"a busy worker of py-amqp leaves its other queues to an idle one": func(t *testing.T, p *program) {
+			second := p.withQueue(".second", nil)
+			p.send("a")
+			second.send("x")
+			celery := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})
+			celery.must(celery.Qos(1, 0, false))
+			celery.expect(celery.consume(p.queue, "", false), "a")
+			celery.consume(second.queue, "", false)
+			p.eventually("the door holds it", func() bool { return second.info().Leased == 1 })
+			second.expect(second.consume(second.queue, "", false), "x")
+		},
+		"py-amqp shares only a global prefetch with a quorum queue": func(t *testing.T, p *program) {
+			second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum"})
+			p.send("ab")
+			second.send("x")
+			py := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})
+			py.must(py.Qos(1, 0, true))
+			first := py.consume(p.queue, "", false)
+			a := py.expect(first, "a")
+			later := py.consume(second.queue, "", false)
+			p.eventually("the door holds it", func() bool { return second.info().Leased == 1 })
+			require.Empty(t, later)
+			py.must(py.Qos(1, 0, false))
+			py.expect(later, "x")
+			py.must(a.Ack(false))
+			py.expect(first, "b")
+		},
+		"py-amqp has the whole prefetch for a temporary queue": func(t *testing.T, p *program) {
+			replies := p.withQueue(".replies", amqp.Table{"x-expires": int32(300000)})
 			p.send("abc")
 			replies.send("xyz")
 			nameko := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})

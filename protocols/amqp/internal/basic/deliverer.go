@@ -25,7 +25,8 @@ type deliverer struct {
 	tags      tagTable
 	unwritten []unacked   // sent without acks, and not yet taken by the socket
 	prefetch  int         // of the channel; 0: no limit
-	counted   int         // unacked messages of consumers
+	global    bool        // the prefetch also limits separate consumers
+	counted   int         // unacked messages of consumers that share the prefetch
 	turns     []*consumer // that have messages held back, or have handed them back; the next one first
 	handBack  handBack
 	late      lateAcks
@@ -80,18 +81,27 @@ func (d *deliverer) stop() {
 	d.stopped = true
 }
 
-func (d *deliverer) setPrefetch(n int) {
+func (d *deliverer) setPrefetch(n int, global bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.prefetch = n
+	d.prefetch, d.global = n, global
+	d.turns = slices.DeleteFunc(d.turns, func(c *consumer) bool {
+		if c.hasTurn = d.sharesPrefetch(c); !c.hasTurn {
+			d.sendOrWait(c, len(c.heldBack))
+		}
+		return !c.hasTurn
+	})
 	d.sendInTurn()
 }
+
+// sharesPrefetch reports whether the prefetch of the channel limits a consumer. The mutex is held.
+func (d *deliverer) sharesPrefetch(c *consumer) bool { return !c.noAck && (d.global || !c.separate) }
 
 // offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
 func (d *deliverer) offer(c *consumer) {
 	switch {
 	case len(c.heldBack) == 0:
-	case c.noAck:
+	case !d.sharesPrefetch(c):
 		d.sendOrWait(c, len(c.heldBack))
 	default:
 		if !c.hasTurn {
@@ -202,10 +212,10 @@ func (d *deliverer) keep(u unacked, noAck bool) {
 		d.unwritten = append(d.unwritten, u)
 		return
 	}
-	d.tags.add(u)
-	if u.consumer != nil {
+	if u.counted = u.consumer != nil && d.sharesPrefetch(u.consumer); u.counted {
 		d.counted++
 	}
+	d.tags.add(u)
 }
 
 func (d *deliverer) removeUnwritten() (list []unacked) {
@@ -247,7 +257,7 @@ func (d *deliverer) release(list []unacked) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range list {
-		if list[i].consumer != nil {
+		if list[i].counted {
 			d.counted--
 		}
 	}

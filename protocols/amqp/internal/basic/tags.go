@@ -15,6 +15,7 @@ type unacked struct {
 	handle   client.Handle    // of a get
 	bytes    int              // its size, which it takes from the credit of its consumer
 
+	counted    bool // against the prefetch of the channel
 	ackMayWait bool // see autoack.go
 }
 
