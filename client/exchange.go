@@ -20,6 +20,10 @@ const (
 	ExchangeFanout  = api.ExchangeFanout  // all
 	ExchangeTopic   = api.ExchangeTopic   // those whose key matches the routing key: * is one word, and # is any number of words
 	ExchangeHeaders = api.ExchangeHeaders // those whose arguments match the headers: all, or one with the argument x-match "any"
+
+	// ExchangeConsistentHash chooses one binding by a hash of the routing key, so messages with the same key
+	// reach the same queue. The key of a binding is its weight, such as "1". It needs machine version 5.
+	ExchangeConsistentHash = api.ExchangeConsistentHash
 )
 
 // Exchange has the properties of an exchange, which passes messages to the queues and exchanges that are
@@ -39,6 +43,11 @@ type Exchange struct {
 	// Durability must be that of the queues and exchanges that it is bound to. nil means disk, or memory
 	// if a memory queue or topic has the same name, or if an operator has assigned it to a memory shard.
 	Durability *Durability
+	// HashHeader is a header that ExchangeConsistentHash hashes in place of the routing key.
+	HashHeader string
+	// HashProperty is the alternative to HashHeader: "correlation_id", or "message_id" or "timestamp", which
+	// only messages with an Envelope have.
+	HashProperty string
 }
 
 // ExchangeInfo describes an exchange.
@@ -58,7 +67,8 @@ type ExchangeInfo struct {
 func ExchangeInfoOf(i api.ExchangeInfo) ExchangeInfo {
 	e := &i.Exchange
 	info := ExchangeInfo{Name: i.Name, Bindings: int(i.Bindings), Owner: i.Owner, Stopped: i.Stopped, Shard: i.Shard, Durability: i.Durability,
-		Exchange: Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed, Alternate: e.Alternate}}
+		Exchange: Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed, Alternate: e.Alternate,
+			HashHeader: e.HashHeader, HashProperty: e.HashProperty}}
 	_, info.Standard = api.StandardExchange(i.Name)
 	if i.Durability != DurabilityDisk {
 		info.Exchange.Durability = &i.Durability
@@ -108,7 +118,8 @@ type BindingFilter struct {
 func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Creation, error) {
 	const op = "create exchange"
 	m := transport.ExchangeCreate{Name: name, Exchange: api.Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal,
-		Delayed: e.Delayed, Alternate: e.Alternate, Labels: (&OptionsChange{SetLabels: e.Labels}).wire().Set.Labels}}
+		Delayed: e.Delayed, Alternate: e.Alternate, Labels: (&OptionsChange{SetLabels: e.Labels}).wire().Set.Labels,
+		HashHeader: e.HashHeader, HashProperty: e.HashProperty}}
 	if code, text := m.Exchange.Fault(); code != api.CodeOK {
 		return 0, errorf(code, op, name, "%s", text)
 	}
@@ -118,6 +129,9 @@ func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Cre
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	err := checkExchange(ctx, c, op, name)
+	if err == nil && e.Type == ExchangeConsistentHash {
+		err = c.requireVersion(ctx, versionHash, op, name)
+	}
 	if err == nil && e.Alternate != "" {
 		err = checkOther(op, name, "alternate exchange", e.Alternate)
 	}

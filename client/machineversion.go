@@ -26,6 +26,9 @@ const versionLarge = 4
 // versionBound is the first machine version with the query "bound".
 const versionBound = 5
 
+// versionHash is the first machine version with ExchangeConsistentHash.
+const versionHash = 5
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

@@ -27,7 +27,7 @@ func exchangeOffers(c *caller, e *client.ExchangeInfo) []offer {
 	return c.offers(url.Values{"exchange": {e.Name}}, names...)
 }
 
-var exchangeTypes = []client.ExchangeType{client.ExchangeDirect, client.ExchangeFanout, client.ExchangeTopic, client.ExchangeHeaders}
+var exchangeTypes = []client.ExchangeType{client.ExchangeDirect, client.ExchangeFanout, client.ExchangeTopic, client.ExchangeHeaders, client.ExchangeConsistentHash}
 
 func parseExchangeType(text string) (client.ExchangeType, error) {
 	for _, x := range exchangeTypes {
@@ -40,7 +40,7 @@ func parseExchangeType(text string) (client.ExchangeType, error) {
 
 func askNewExchange(*task) (*form.Form, error) {
 	kind := form.Field{Name: "type", Label: "Type", Kind: form.Choice, Value: client.ExchangeDirect.String(),
-		Help: "which bindings match: those with the key, all, those with a pattern of the key, or by headers"}
+		Help: "which bindings match: those with the key, all, those with a pattern of the key, by headers, or one by a hash of the key"}
 	for _, x := range exchangeTypes {
 		kind.Choices = append(kind.Choices, form.Options(x.String())...)
 	}
@@ -48,6 +48,8 @@ func askNewExchange(*task) (*form.Form, error) {
 	return f.Add(nameField("exchange", "Name", "shop"), kind).Fold("More options",
 		form.Field{Name: "memory", Label: "In memory", Kind: form.Switch, Help: "it can be bound to memory queues, and only to those"},
 		form.Field{Name: "alternate", Label: "Alternate", Help: "an exchange that gets the messages which match no binding"},
+		form.Field{Name: "hash-header", Label: "Hash header", Help: "a header that x-consistent-hash hashes in place of the routing key"},
+		form.Field{Name: "hash-property", Label: "Hash property", Help: "or a property: correlation_id, message_id or timestamp"},
 		form.Field{Name: "auto-delete", Label: "Auto delete", Kind: form.Switch, Help: "it ends with its last binding"},
 		form.Field{Name: "internal", Label: "Internal", Kind: form.Switch, Help: "only other exchanges can route to it"},
 		form.Field{Name: "delayed", Label: "Delayed", Kind: form.Switch, Help: "the header x-delay of an AMQP message delays it"}), nil
@@ -55,7 +57,8 @@ func askNewExchange(*task) (*form.Form, error) {
 
 func createExchange(t *task) (outcome, error) {
 	name := t.name("exchange")
-	e := client.Exchange{Type: form.Parse(t.Input, "type", parseExchangeType), AutoDelete: t.On("auto-delete"), Internal: t.On("internal"), Delayed: t.On("delayed")}
+	e := client.Exchange{Type: form.Parse(t.Input, "type", parseExchangeType), AutoDelete: t.On("auto-delete"), Internal: t.On("internal"), Delayed: t.On("delayed"),
+		HashHeader: t.Text("hash-header"), HashProperty: t.Text("hash-property")}
 	if t.On("memory") {
 		e.Durability = new(client.DurabilityMemory)
 	}
@@ -90,7 +93,7 @@ func deleteExchange(t *task) (outcome, error) {
 func askBinding(t *task) (*form.Form, error) {
 	f := &form.Form{Title: "New binding", Text: "A binding passes the messages that match it from an exchange to a queue.", Submit: "Bind"}
 	return f.Add(nameField("exchange", "From the exchange", "amq.topic"), nameField("destination", "To", "orders"),
-		form.Field{Name: "key", Label: "Routing key", Help: "for a topic exchange, * matches one word and # any number of words"},
+		form.Field{Name: "key", Label: "Routing key", Help: "for a topic exchange, * matches one word and # any number of words; for x-consistent-hash, a weight such as 1"},
 		form.Field{Name: "to-exchange", Label: "To an exchange", Kind: form.Switch, Help: "the destination is an exchange, not a queue"},
 		form.Field{Name: "arguments", Label: "Arguments", Kind: form.Lines, Rows: 2, Placeholder: `{"x-match": "any", "region": "eu"}`,
 			Help: "for a headers exchange: the headers to compare, as a JSON object"}).Suggest(t.Input), nil

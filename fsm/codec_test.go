@@ -47,7 +47,7 @@ func everyCommand() []command.Command {
 		&command.TopicCreate{OpHeader: h, Topic: "t", Settings: api.TopicSettings{DedupMs: 1000, DedupCapacity: 70000}, Durability: api.DurabilityMemory},
 		&command.TopicDelete{OpHeader: h, Topic: "t", IfUnused: true},
 		&command.ExchangeCreate{OpHeader: h, PolicyOwner: "boss", Name: "x", Exchange: api.Exchange{Type: api.ExchangeTopic, AutoDelete: true, Internal: true, Delayed: true,
-			Alternate: "rest", Labels: []api.Label{{Name: "team", Value: "billing"}}}},
+			Alternate: "rest", HashHeader: "user", HashProperty: "timestamp", Labels: []api.Label{{Name: "team", Value: "billing"}}}},
 		&command.ExchangeDelete{OpHeader: h, Name: "x", IfUnused: true},
 		&command.Bind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "y", ToExchange: true, Key: "k", Arguments: []byte("\x01at\x01")}},
 		&command.Unbind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")}},

@@ -13,11 +13,12 @@ import (
 // exchangeCommand parses the commands of exchanges and bindings, and returns nil for others.
 func (l *scriptLine) exchangeCommand(h command.OpHeader) command.Command {
 	switch l.words[0] {
-	case "exchange": // exchange s1 x [type=topic] [auto-delete] [internal] [delayed] [alternate=y] [labels=name:value,...]
+	case "exchange": // exchange s1 x [type=topic] [auto-delete] [internal] [delayed] [alternate=y] [hash-header=h] [hash-property=p] [labels=name:value,...]
 		t, err := api.ParseExchangeType(cmp.Or(l.text("type"), "direct"))
 		l.r.must(err)
 		return &command.ExchangeCreate{OpHeader: h, Name: l.word(2), Exchange: api.Exchange{Type: t, AutoDelete: l.flag("auto-delete"),
-			Internal: l.flag("internal"), Delayed: l.flag("delayed"), Alternate: l.text("alternate"), Labels: l.options().Labels}}
+			Internal: l.flag("internal"), Delayed: l.flag("delayed"), Alternate: l.text("alternate"), Labels: l.options().Labels,
+			HashHeader: l.text("hash-header"), HashProperty: l.text("hash-property")}}
 	case "delete-exchange": // delete-exchange s1 x [if-unused]
 		return &command.ExchangeDelete{OpHeader: h, Name: l.word(2), IfUnused: l.flag("if-unused")}
 	case "bind":

@@ -276,7 +276,10 @@ func (c *checker) exchange(e *Exchange) {
 	if e.Alternate != "" {
 		c.check(s, "alternate", checkName(e.Alternate))
 	}
-	if code, fault := (&api.Exchange{Type: e.Type, Labels: labelList(e.Labels)}).Fault(); code != api.CodeOK {
+	if code, fault := (&api.Exchange{Type: e.Type, HashHeader: e.HashHeader, HashProperty: e.HashProperty}).Fault(); code != api.CodeOK {
+		c.add(s, "", "%s", fault)
+	}
+	if code, fault := (&api.Exchange{Labels: labelList(e.Labels)}).Fault(); code != api.CodeOK {
 		c.add(s, keyLabels, "%s", fault)
 	}
 }

@@ -228,6 +228,8 @@ var exchangeFields = []field[Exchange]{
 	switchField("auto-delete", func(e *Exchange) *bool { return &e.AutoDelete }),
 	switchField("internal", func(e *Exchange) *bool { return &e.Internal }),
 	switchField("delayed", func(e *Exchange) *bool { return &e.Delayed }),
+	textField("hash-header", func(e *Exchange) *string { return &e.HashHeader }),
+	textField("hash-property", func(e *Exchange) *string { return &e.HashProperty }),
 	mapField(keyLabels, func(e *Exchange) *map[string]string { return &e.Labels }, textNode, (*reader).text),
 }
 

@@ -92,6 +92,9 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 	}
 	planTopics(p)
 	planQueues(p)
+	if err := checkHashVersion(ctx, p); err != nil {
+		return nil, err
+	}
 	planExchanges(p)
 	planBindings(p)
 	planSchedules(p)

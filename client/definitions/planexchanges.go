@@ -3,6 +3,7 @@ package definitions
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -99,6 +100,24 @@ func planExchanges(p *plan) {
 		t.then("", func(ctx context.Context) error { return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange)) })
 	}
 	checkOldReferences(p)
+}
+
+// hashVersion is the first machine version with consistent-hash exchanges.
+const hashVersion = 5
+
+// checkHashVersion adds a mistake for the first consistent-hash exchange if the cluster is too old for it.
+func checkHashVersion(ctx context.Context, p *plan) error {
+	for _, e := range p.want.Exchanges {
+		if e.Type == client.ExchangeConsistentHash {
+			err := p.conn.RequireMachineVersion(ctx, hashVersion)
+			if !errors.Is(err, client.ErrUnsupported) {
+				return err
+			}
+			p.check(e.subject(), "type", err)
+			break
+		}
+	}
+	return nil
 }
 
 // assignsExchange reports whether a name gets into the shard "memory" only when the plan creates its exchange.

@@ -55,6 +55,8 @@ func checkEnds(p *plan, b *Binding) {
 		p.add(s, "source", "%s", p.missingExchange(b.Source))
 	} else if source.Type == client.ExchangeHeaders && !api.ValidMatch(b.Arguments) {
 		p.add(s, "arguments", "x-match must be all, any, all-with-x or any-with-x")
+	} else if source.Type == client.ExchangeConsistentHash && api.BindingWeight(b.Key) == 0 {
+		p.add(s, "key", "for an x-consistent-hash exchange it is a weight: use an integer from 1 to %d", api.MaxBindingWeight)
 	}
 	switch have := p.have.queues[b.Destination]; {
 	case b.ToExchange && p.exchange(b.Destination) == nil:

@@ -34,14 +34,13 @@ func readExport(t *testing.T, text string) *definitions.Document {
 func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 	d := readExport(t, string(debianExport(t)))
 	assert.Len(t, d.Queues, 21)
-	assert.Len(t, d.Exchanges, 6)
+	assert.Len(t, d.Exchanges, 7)
 	assert.Len(t, d.Vhosts, 3)
 	assert.Len(t, d.Policies, 8)
-	assert.Len(t, d.Bindings, 10)
+	assert.Len(t, d.Bindings, 11)
 	notes := strings.Join(d.Notes, "\n")
 	for _, want := range []string{
 		`left out .*'stream' is not supported.*: queue "history"`, `left out .*reject-publish-dlx.*: queue "strict"`,
-		`left out .*x-consistent-hash.*: exchange "spread"`,
 		`left out .*temporary.*: queue "replies"`, `left out .*: queue "amq.gen-`,
 		`left out .*"vhost-limits"`, `left out .*"cluster_name"`,
 		`left out .*replicated.*: "ha-mode" of policy "mirror"`, `left out .*its queue is left out.*: binding of "audit" to "history"`,

@@ -8,6 +8,9 @@ import (
 // KeepsExchanges reports whether the state can have exchanges and bindings.
 func (v Version) KeepsExchanges() bool { return v >= VersionDoors }
 
+// VersionHash is the first version with consistent-hash exchanges.
+const VersionHash Version = 5
+
 // ExchangeCreate makes an exchange unless it exists.
 type ExchangeCreate struct {
 	OpHeader
@@ -23,6 +26,14 @@ func (x *ExchangeCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Name)
 	f.exchange(&x.Exchange)
+	if e := &x.Exchange; e.HashHeader != "" || e.HashProperty != "" || f.reads && f.in.Left() > 0 {
+		f.text(&x.PolicyOwner)
+		if !f.reads || f.in.Left() > 0 { // before VersionHash, the command ends here
+			f.text(&e.HashHeader)
+			f.text(&e.HashProperty)
+		}
+		return
+	}
 	f.policyOwner(&x.PolicyOwner)
 }
 
@@ -76,6 +87,13 @@ func (f *codec) exchange(e *api.Exchange) {
 	}
 }
 
+func (f *codec) storedExchange(e *api.Exchange) {
+	if f.exchange(e); e.Type == api.ExchangeConsistentHash {
+		f.text(&e.HashHeader)
+		f.text(&e.HashProperty)
+	}
+}
+
 func (f *codec) binding(b *api.Binding) {
 	f.text(&b.Source)
 	f.text(&b.Destination)
@@ -84,17 +102,17 @@ func (f *codec) binding(b *api.Binding) {
 	f.binary(&b.Arguments)
 }
 
-// AppendExchange appends the properties of an exchange, as snapshots have them too.
+// AppendExchange appends the properties of an exchange, as snapshots have them.
 func AppendExchange(dst []byte, e api.Exchange) []byte {
 	f := codec{out: dst}
-	f.exchange(&e)
+	f.storedExchange(&e)
 	return f.out
 }
 
 // ReadExchange reads the properties that AppendExchange wrote.
 func ReadExchange(c *wire.Cursor) (e api.Exchange) {
 	f := codec{reads: true, in: *c}
-	f.exchange(&e)
+	f.storedExchange(&e)
 	*c = f.in
 	return e
 }

@@ -19,21 +19,36 @@ type header struct {
 
 type headerMatcher struct {
 	headers []header // of the message, ordered by name
+	loaded  bool
 }
 
 // match passes a message through the bindings of a source whose arguments match its headers.
 func (h *headerMatcher) match(w *Walker, source string) {
-	if !w.reach.ByHeaders {
-		w.reach.ByHeaders = true
-		h.read(w.record)
-		w.spend(len(h.headers))
-	}
+	h.load(w)
 	for b := range w.store.From(source) {
 		matches, words := h.compare(b.Arguments)
 		if !w.spend(1+words) || matches && !w.pass(b) {
 			return
 		}
 	}
+}
+
+// load reads the headers of the message, once in a walk.
+func (h *headerMatcher) load(w *Walker) {
+	if !h.loaded {
+		h.loaded, w.reach.ByHeaders = true, true
+		h.read(w.record)
+		w.spend(len(h.headers))
+	}
+}
+
+// find returns the first header with a name.
+func (h *headerMatcher) find(name []byte) (table.Value, bool) {
+	i, has := slices.BinarySearchFunc(h.headers, name, func(x header, name []byte) int { return bytes.Compare(x.name, name) })
+	if !has {
+		return table.Value{}, false
+	}
+	return h.headers[i].value, true
 }
 
 // read reads the headers of a record's envelope, or else its own.
@@ -52,6 +67,7 @@ func (h *headerMatcher) read(rec []byte) {
 
 // release drops the references to the record.
 func (h *headerMatcher) release() {
+	h.loaded = false
 	clear(h.headers)
 	if h.headers = h.headers[:0]; cap(h.headers) > keptMax {
 		h.headers = nil
@@ -67,9 +83,8 @@ func (h *headerMatcher) compare(arguments table.Table) (matches bool, words int)
 		if words++; string(name) == "x-match" || !withX && bytes.HasPrefix(name, []byte("x-")) {
 			continue
 		}
-		i, has := slices.BinarySearchFunc(h.headers, name, func(x header, name []byte) int { return bytes.Compare(x.name, name) })
+		have, has := h.find(name)
 		if has && want.Type != table.TypeVoid {
-			have := h.headers[i].value
 			if want.Type == table.TypeTable || want.Type == table.TypeArray { // each field may be searched in the other table
 				words += (1 + len(want.Raw)/8) * (1 + (len(want.Raw)+len(have.Raw))/8) / 8
 			}

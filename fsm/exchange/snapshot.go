@@ -119,6 +119,8 @@ func (s *Store) bindingFault(b *Binding, rules *access.Rules, hasQueue func(stri
 	case s.Dangles(&b.Binding):
 	case !s.Has(b.Source), b.ToExchange && s.Get(b.Destination) == nil, !b.ToExchange && !hasQueue(b.Destination):
 		return "an end is missing"
+	case s.Get(b.Source).Type == api.ExchangeConsistentHash && api.BindingWeight(b.Key) == 0:
+		return "the key is no weight"
 	}
 	return ""
 }

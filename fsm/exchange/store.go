@@ -6,7 +6,7 @@
 //
 // store.go has the types and the indexes, change.go adds and deletes, owner.go stops bindings whose
 // owner lacks a right, and snapshot.go has the bytes and the invariants. walk.go finds the queues of a
-// message, with match_topic.go and match_headers.go.
+// message, with match_topic.go, match_headers.go and match_hash.go.
 //
 // The package is part of the server and no library for users: its names may change.
 package exchange

@@ -24,7 +24,7 @@ type Reach struct {
 	Words   int      // if they are more than the walk was allowed, it has stopped early
 
 	Stopped   string // an exchange whose stopped binding or alternate would have passed the message
-	ByHeaders bool   // it depends on the headers of the message
+	ByHeaders bool   // it depends on the headers or properties of the message
 	Since     uint64 // the store's Revision from which on all its bindings and alternates were there
 }
 
@@ -140,6 +140,8 @@ func (w *Walker) visit(e *Exchange) {
 		}
 	case api.ExchangeHeaders:
 		w.headers.match(w, e.Name)
+	case api.ExchangeConsistentHash:
+		w.passByHash(e)
 	}
 	if name := e.ActiveAlternate(); !w.matched && name != "" {
 		w.reach.Since = max(w.reach.Since, e.since)

@@ -25,6 +25,9 @@ const (
 	brokenArguments   = "\x01a"
 )
 
+// hashWeights has the generated keys that a consistent-hash exchange accepts.
+var hashWeights = map[string]float64{"1": 1, "3": 3}
+
 type binding struct {
 	source, destination string
 	toExchange          bool
@@ -84,7 +87,8 @@ var noExchange = Outcome{Code: api.CodeNotFound, Cause: api.CauseNoExchange}
 
 func (m *Model) exchangeCreate(x *command.ExchangeCreate) Outcome {
 	wanted := x.Exchange
-	if !goodName(x.Name) || wanted.Alternate != "" && !goodName(wanted.Alternate) || wanted.Type > api.ExchangeHeaders {
+	if !goodName(x.Name) || wanted.Alternate != "" && !goodName(wanted.Alternate) || wanted.Type > api.ExchangeConsistentHash ||
+		wanted.Type == api.ExchangeConsistentHash && m.version < 5 {
 		return answer(api.CodeInvalid)
 	}
 	if e, exists := m.exchange(x.Name); exists {
@@ -152,6 +156,8 @@ func (m *Model) bind(x *command.Bind) Outcome {
 	case !hasSource:
 		return noExchange
 	case source.Type == api.ExchangeHeaders && b.arguments == wrongMatch, !b.toExchange && m.topics[b.destination] != nil:
+		return answer(api.CodeInvalid)
+	case source.Type == api.ExchangeConsistentHash && hashWeights[b.key] == 0:
 		return answer(api.CodeInvalid)
 	case b.toExchange && !hasDestination:
 		return noExchange
@@ -247,8 +253,11 @@ func (g *generator) changeExchanges(t *rapid.T) Command {
 }
 
 func (g *generator) exchange(t *rapid.T) api.Exchange {
-	e := api.Exchange{Type: api.ExchangeType(choose(t, "type", 0, 0, 1, 1, 2, 2, 3, 3, 4)), AutoDelete: percent(t, "auto-delete") < 50,
+	e := api.Exchange{Type: api.ExchangeType(choose(t, "type", 0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5)), AutoDelete: percent(t, "auto-delete") < 50,
 		Internal: percent(t, "internal") < 10, Delayed: percent(t, "delayed") < 10}
+	if e.Type == api.ExchangeConsistentHash && g.m.version >= 5 {
+		e.HashHeader = choose(t, "hash header", "", "", "missing")
+	}
 	if percent(t, "alternate") < 25 {
 		e.Alternate = g.exchangeName(t)
 	}
@@ -268,6 +277,9 @@ func (g *generator) binding(t *rapid.T, existing int) api.Binding {
 	} else {
 		b = binding{g.exchangeName(t), g.destination(t), percent(t, "to an exchange") < 30, choose(t, "key", "", "a", "a.*", "#"),
 			choose(t, "arguments", noArguments, noArguments, noArguments, noArguments, sortedArguments, unsortedArguments, wrongMatch, brokenArguments)}
+		if g.m.exchanges[b.source].Type == api.ExchangeConsistentHash {
+			b.key = choose(t, "weight", "1", "1", "3", "3", "0", b.key)
+		}
 		if b.toExchange {
 			b.destination = g.exchangeName(t)
 		}

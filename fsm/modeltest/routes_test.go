@@ -1,9 +1,12 @@
 package modeltest
 
 import (
+	"encoding/binary"
+	"math"
 	"slices"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
 	"pgregory.net/rapid"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -84,6 +87,9 @@ func (m *Model) reach(name string, keys []string, alsoDelayed bool, seen map[str
 		if b.source != name || !slices.ContainsFunc(keys, func(key string) bool { return b.passes(e.Type, key) }) {
 			continue
 		}
+		if e.Type == api.ExchangeConsistentHash && b != m.chosenByHash(name, keys[0]) {
+			continue
+		}
 		if matched = true; b.toExchange {
 			queues = append(queues, m.reach(b.destination, keys, alsoDelayed, seen)...)
 		} else {
@@ -94,6 +100,25 @@ func (m *Model) reach(name string, keys []string, alsoDelayed bool, seen map[str
 		return m.reach(e.Alternate, keys, alsoDelayed, seen)
 	}
 	return queues
+}
+
+// chosenByHash returns the binding of a consistent-hash exchange that gets a key.
+func (m *Model) chosenByHash(source, key string) (chosen binding) {
+	if m.exchanges[source].HashHeader != "" {
+		key = "" // no generated message has the header
+	}
+	least := math.Inf(1)
+	for _, b := range m.bindings {
+		pair := binary.LittleEndian.AppendUint64(nil, xxhash.Sum64String(key))
+		pair = append(binary.LittleEndian.AppendUint64(pair, xxhash.Sum64String(b.destination)), 0)
+		if b.toExchange {
+			pair[16] = 1
+		}
+		if score := -math.Log(float64(xxhash.Sum64(pair))/(1<<64)) / hashWeights[b.key]; b.source == source && score < least {
+			chosen, least = b, score
+		}
+	}
+	return chosen
 }
 
 // passes reports whether a binding matches a generated message, which lacks the headers of all arguments.

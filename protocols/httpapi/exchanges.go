@@ -26,7 +26,9 @@ var (
 	isDelayed      = boolean("delayed")
 	alternate      = checked(text("alternate"), checkNameOrNone)
 	durability     = checked(text("durability"), func(word string) error { return settings.Durability.Check(word) })
-	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate, durability}
+	hashHeader     = text("hash_header")
+	hashProperty   = text("hash_property")
+	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate, durability, hashHeader, hashProperty}
 
 	routingKey  = &field{name: "key", max: api.MaxBindingKeyBytes}
 	routeParams = slices.Concat(fields{routingKey}, messageParams)
@@ -43,7 +45,7 @@ var (
 
 func checkExchangeType(name string) error {
 	if _, err := api.ParseExchangeType(name); err != nil {
-		return fmt.Errorf("%s is none of direct, fanout, topic, headers", quote(name))
+		return fmt.Errorf("%s is none of direct, fanout, topic, headers, x-consistent-hash", quote(name))
 	}
 	return nil
 }
@@ -54,7 +56,8 @@ func checkArguments(object string) error {
 }
 
 func createExchange(c *call) error {
-	e := client.Exchange{AutoDelete: c.is(autoDelete), Internal: c.is(isInternal), Delayed: c.is(isDelayed), Alternate: c.text(alternate)}
+	e := client.Exchange{AutoDelete: c.is(autoDelete), Internal: c.is(isInternal), Delayed: c.is(isDelayed), Alternate: c.text(alternate),
+		HashHeader: c.text(hashHeader), HashProperty: c.text(hashProperty)}
 	e.Type, _ = api.ParseExchangeType(cmp.Or(c.text(exchangeType), "direct")) // the field has checked it
 	e.Durability, _ = settings.ParseExchangeDurability(c.text(durability))    // likewise
 	found, err := c.conn.CreateExchange(c.Context(), c.exchange, e)

@@ -477,7 +477,9 @@ components:
       type: object
       additionalProperties: false
       properties:
-        type: &exchange_type {type: string, enum: [direct, fanout, topic, headers], default: direct}
+        type: &exchange_type {type: string, enum: [direct, fanout, topic, headers, x-consistent-hash], default: direct}
+        hash_header: {<<: *text, description: A header that x-consistent-hash hashes in place of the routing key.}
+        hash_property: {<<: *text, description: "Like hash_header, for correlation_id, message_id or timestamp."}
         auto_delete: {type: boolean, description: It is deleted when its last binding is removed.}
         internal: {type: boolean, description: Only other exchanges can route to it.}
         delayed: {type: boolean, description: The header x-delay of an AMQP message delays it.}
@@ -827,6 +829,8 @@ components:
         name: *string
         amqp_name: {type: string, description: "The name in its virtual host, if that is another one."}
         type: *exchange_type
+        hash_header: *string
+        hash_property: *string
         auto_delete: *boolean
         internal: *boolean
         delayed: *boolean

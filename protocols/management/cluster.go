@@ -32,7 +32,7 @@ func overview(c *call) error {
 		return err
 	}
 	var types []object
-	for t := range client.ExchangeHeaders + 1 {
+	for t := range client.ExchangeConsistentHash + 1 {
 		types = append(types, object{"name": t.String(), "enabled": true})
 	}
 	listeners := []object{} // Telegraf refuses null

@@ -3,42 +3,55 @@ package api
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // Limits of exchanges and bindings. They belong to the machine version.
 const (
-	MaxExchanges             = 65536    // of a shard
-	MaxBindings              = 262144   // of a shard
-	MaxBindingKeyBytes       = 255      // of one binding
-	MaxBindingArgumentBytes  = 4 << 10  // of one binding
-	MaxExchangeLabelBytes    = 4 << 10  // names and values of one exchange
-	MaxShardExchangeBytes    = 64 << 20 // arguments of all bindings of a shard, and labels of its exchanges
-	MaxExchangeListPageItems = 128      // exchanges or bindings in a reply
+	MaxExchanges             = 65536     // of a shard
+	MaxBindings              = 262144    // of a shard
+	MaxBindingKeyBytes       = 255       // of one binding
+	MaxBindingWeight         = 1_000_000 // of a binding of a consistent-hash exchange
+	MaxBindingArgumentBytes  = 4 << 10   // of one binding
+	MaxExchangeLabelBytes    = 4 << 10   // names and values of one exchange
+	MaxShardExchangeBytes    = 64 << 20  // arguments of all bindings of a shard, and labels of its exchanges
+	MaxExchangeListPageItems = 128       // exchanges or bindings in a reply
 )
 
 // ExchangeType says how an exchange chooses the bindings for a message.
 type ExchangeType uint8
 
 const (
-	ExchangeDirect  ExchangeType = iota // those whose key is the routing key
-	ExchangeFanout                      // all
-	ExchangeTopic                       // those whose key is a pattern that matches the routing key
-	ExchangeHeaders                     // those whose arguments match the headers
+	ExchangeDirect         ExchangeType = iota // those whose key is the routing key
+	ExchangeFanout                             // all
+	ExchangeTopic                              // those whose key is a pattern that matches the routing key
+	ExchangeHeaders                            // those whose arguments match the headers
+	ExchangeConsistentHash                     // one, by a hash of the routing key; the key of a binding is its weight
 )
 
-func (t ExchangeType) String() string { return NameOf(t, "direct", "fanout", "topic", "headers") }
+// The values of Exchange.HashProperty.
+const (
+	HashCorrelationID = "correlation_id"
+	HashMessageID     = "message_id"
+	HashTimestamp     = "timestamp"
+)
+
+func (t ExchangeType) String() string {
+	return NameOf(t, "direct", "fanout", "topic", "headers", "x-consistent-hash")
+}
 
 // ParseExchangeType returns the type with a name.
 func ParseExchangeType(name string) (ExchangeType, error) {
-	for t := range ExchangeHeaders + 1 {
+	for t := range ExchangeConsistentHash + 1 {
 		if t.String() == name {
 			return t, nil
 		}
 	}
-	return 0, fmt.Errorf("the exchange type %.32q is unknown: use direct, fanout, topic or headers", name)
+	return 0, fmt.Errorf("the exchange type %.32q is unknown: use direct, fanout, topic, headers or x-consistent-hash", name)
 }
 
 // Exchange has the properties of an exchange. They never change.
@@ -49,14 +62,26 @@ type Exchange struct {
 	Delayed    bool    // it applies the delay of a routed message
 	Alternate  string  // the exchange that gets the messages which match no binding; "": none
 	Labels     []Label `body:"required"`
+
+	// ExchangeConsistentHash hashes one of these in place of the routing key, if it is set.
+	HashHeader   string
+	HashProperty string
 }
 
 // Fault returns CodeInvalid or CodeTooLarge with a text if no shard could have the exchange, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (e *Exchange) Fault() (Code, string) {
 	switch n := LabelBytes(e.Labels); {
-	case e.Type > ExchangeHeaders:
-		return CodeInvalid, "the exchange type is unknown: use direct, fanout, topic or headers"
+	case e.Type > ExchangeConsistentHash:
+		return CodeInvalid, "the exchange type is unknown: use direct, fanout, topic, headers or x-consistent-hash"
+	case e.Type != ExchangeConsistentHash && (e.HashHeader != "" || e.HashProperty != ""):
+		return CodeInvalid, "hash-header and hash-property need the exchange type x-consistent-hash"
+	case e.HashHeader != "" && e.HashProperty != "":
+		return CodeInvalid, "an exchange can have hash-header or hash-property, but not both"
+	case len(e.HashHeader) > table.MaxName || !utf8.ValidString(e.HashHeader):
+		return CodeInvalid, fmt.Sprintf("hash-header must have at most %d bytes of UTF-8", table.MaxName)
+	case !slices.Contains([]string{"", HashCorrelationID, HashMessageID, HashTimestamp}, e.HashProperty):
+		return CodeInvalid, "hash-property must be correlation_id, message_id or timestamp"
 	case len(e.Alternate) > MaxNameBytes:
 		return CodeInvalid, fmt.Sprintf("the name of the alternate exchange is longer than %d bytes", MaxNameBytes)
 	case len(e.Labels) > MaxLabels:
@@ -107,6 +132,15 @@ func ValidMatch(arguments table.Table) bool {
 	value, given := arguments.Get("x-match")
 	mode, _ := value.Text()
 	return !given || slices.Contains([]string{"all", "any", "all-with-x", "any-with-x"}, mode)
+}
+
+// BindingWeight returns the weight that a key gives a binding of a consistent-hash exchange, or 0 if the
+// key is no integer from 1 to MaxBindingWeight.
+func BindingWeight(key string) int {
+	if n, err := strconv.Atoi(key); err == nil && n > 0 && n <= MaxBindingWeight {
+		return n
+	}
+	return 0
 }
 
 // BindingInfo describes a binding.

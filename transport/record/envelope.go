@@ -171,6 +171,15 @@ func UserID(b []byte) []byte {
 	return table.UserIDOf(peekEnvelope(b).properties)
 }
 
+// Identifiers returns three properties in the envelope of the record b. A record without an envelope has
+// only a correlation ID. It verifies nothing.
+func Identifiers(b []byte) (correlationID, messageID []byte, timestamp uint64) {
+	if !HasEnvelope(b) {
+		return peekAttribute(b, TagCorrelationID, len(b)), nil, 0
+	}
+	return table.IdentifiersOf(peekEnvelope(b).properties)
+}
+
 // Origin returns the exchange and the routing key in the envelope of the record b, or without one
 // in its attributes, or nothing. It verifies nothing.
 func Origin(b []byte) (exchange, key []byte) {
@@ -198,12 +207,15 @@ func routedBy(b []byte, h head) (exchange, key []byte) {
 }
 
 // ReplyQueue returns TagReplyQueue of the record b, or nil.
-func ReplyQueue(b []byte) []byte {
+func ReplyQueue(b []byte) []byte { return peekAttribute(b, TagReplyQueue, EnvelopeNameMax) }
+
+// peekAttribute returns an attribute of the record b that has at most so many bytes, or nil.
+func peekAttribute(b []byte, tag Tag, most int) []byte {
 	h, err := scanHead(b)
 	for a := h.eachAttribute(b); err == nil && a.more(); {
 		var t Tag
 		var value []byte
-		if t, value, err = a.next(); t == TagReplyQueue && len(value) <= EnvelopeNameMax {
+		if t, value, err = a.next(); t == tag && len(value) <= most {
 			return value
 		}
 	}

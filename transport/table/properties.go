@@ -102,6 +102,17 @@ func UserIDOf(properties []byte) []byte {
 	return r.text(HasUserID)
 }
 
+// IdentifiersOf is like [UserIDOf], for the properties correlation-id, message-id and timestamp.
+func IdentifiersOf(properties []byte) (correlationID, messageID []byte, timestamp uint64) {
+	r := readFlags(properties)
+	r.skipToHeaders()
+	r.skipThrough(HasPriority)
+	correlationID = r.text(HasCorrelationID)
+	r.text(HasReplyTo)
+	r.text(HasExpiration)
+	return correlationID, r.text(HasMessageID), r.number(HasTimestamp, 8)
+}
+
 // skipThrough skips the properties after the headers, up to and including last.
 func (r *propertyReader) skipThrough(last uint16) {
 	r.number(HasDeliveryMode, 1)

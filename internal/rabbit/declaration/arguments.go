@@ -91,7 +91,7 @@ func checkArgument(name string, v table.Value) (err error) {
 // HasEffect reports whether an argument of a queue or exchange changes its behaviour.
 func HasEffect(kind Kind, name string) bool {
 	if kind == KindExchange {
-		return find(delayedArguments, name) != nil
+		return find(delayedArguments, name) != nil || find(hashArguments, name) != nil
 	}
 	return find(effectiveArguments, name) != nil || name == argDeadStrategy
 }

@@ -1,6 +1,9 @@
 package declaration
 
 import (
+	"errors"
+	"slices"
+
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -9,6 +12,14 @@ import (
 
 // typeDelayed is the type of an exchange that applies x-delay, and routes as its argument x-delayed-type says.
 const typeDelayed = "x-delayed-message"
+
+// The arguments of a consistent-hash exchange.
+const (
+	argHashHeader   = "hash-header"
+	argHashProperty = "hash-property"
+)
+
+var hashArguments = []argument{{argHashHeader, shortText}, {argHashProperty, oneOf(api.HashCorrelationID, api.HashMessageID, api.HashTimestamp)}}
 
 // Exchange is how a program declares an exchange.
 type Exchange struct {
@@ -21,15 +32,22 @@ type Exchange struct {
 func OfExchange(x Resource, m Exchange) (Declaration, error) {
 	d := exchangeFields(m)
 	d, err := d.withArguments(x, d.exchangeArguments(), m.Arguments)
+	if err == nil && d.is(argDelayedType, client.ExchangeConsistentHash.String()) {
+		d, err = d.withArguments(x, hashArguments, m.Arguments)
+	}
 	return d.withIgnored(d.exchangeArguments(), m.Arguments), err
 }
 
 // exchangeArguments returns the arguments that the type of the exchange knows.
 func (d Declaration) exchangeArguments() []argument {
+	known, routesBy := exchangeArguments, fieldType
 	if d.is(fieldType, typeDelayed) {
-		return delayedArguments
+		known, routesBy = delayedArguments, argDelayedType
 	}
-	return exchangeArguments
+	if d.is(routesBy, client.ExchangeConsistentHash.String()) {
+		return slices.Concat(known, hashArguments)
+	}
+	return known
 }
 
 // exchangeFields returns a declaration without arguments.
@@ -51,13 +69,24 @@ func (d Declaration) Exchange(x Resource) (e client.Exchange, err error) {
 	if e.Type, err = api.ParseExchangeType(name); err != nil {
 		return e, x.errArgument(field, unsupported(err.Error()))
 	}
+	e.HashHeader, _ = d.text(argHashHeader)
+	e.HashProperty, _ = d.text(argHashProperty)
+	if e.HashHeader != "" && e.HashProperty != "" {
+		return e, x.errArgument(argHashProperty, errors.New("it cannot be combined with hash-header"))
+	}
 	e.Labels, err = x.labels(d)
 	return e, err
 }
 
 // CompareExchange returns RabbitMQ's error for the first difference from an existing exchange, or nil.
 func (d Declaration) CompareExchange(x Resource, existing client.Exchange) error {
-	return d.compare(x, d.exchangeArguments(), ofExisting(existing))
+	// RabbitMQ does not compare the hash arguments, so a program may omit them. Other values are refused,
+	// because the program would not get the order that it asks for.
+	compared := slices.DeleteFunc(slices.Clone(d.exchangeArguments()), func(a argument) bool {
+		_, given := d.entries.Get(a.name)
+		return !given && find(hashArguments, a.name) != nil
+	})
+	return d.compare(x, compared, ofExisting(existing))
 }
 
 // ofExisting returns how an exchange was declared. A standard or native one counts as durable.
@@ -70,6 +99,12 @@ func ofExisting(e client.Exchange) Declaration {
 		m.Type = typeDelayed
 	}
 	d := exchangeFields(m).with(argDelayedType, table.Text(e.Type.String())) // compared only for typeDelayed
+	if e.HashHeader != "" {
+		d = d.with(argHashHeader, table.Text(e.HashHeader))
+	}
+	if e.HashProperty != "" {
+		d = d.with(argHashProperty, table.Text(e.HashProperty))
+	}
 	if e.Alternate != "" {
 		d = d.with(argAlternate, table.Text(vhost.Original(e.Alternate, nil)))
 	}

@@ -17,7 +17,7 @@ import (
 func (x exchangeCommands) changeBinding(c *cobra.Command, done string, change func(context.Context, *client.Conn, client.Binding) error) *cobra.Command {
 	var b client.Binding
 	f := c.Flags()
-	f.StringVar(&b.Key, "key", "", "routing key; for a topic exchange, * matches one word and # any number of words")
+	f.StringVar(&b.Key, "key", "", "routing key; for a topic exchange, * matches one word and # any number of words; for x-consistent-hash, a weight")
 	f.BoolVar(&b.ToExchange, "to-exchange", false, "the destination is an exchange, not a queue")
 	arguments := f.String("arguments", "{}", "JSON object: the headers that a headers exchange compares, and x-match")
 	c.RunE = func(cmd *cobra.Command, args []string) error {

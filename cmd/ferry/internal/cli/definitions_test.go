@@ -124,6 +124,9 @@ func useEveryFeature(s site) {
 			client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{Key: new("plain")}})),
 		errorOf(c.CreateExchange(ctx, "shop", client.Exchange{Type: client.ExchangeHeaders, AutoDelete: true, Internal: true, Delayed: true,
 			Alternate: "amq.fanout", Labels: map[string]string{"a": "b"}})),
+		errorOf(c.CreateExchange(ctx, "by-user", client.Exchange{Type: client.ExchangeConsistentHash, HashHeader: "user"})),
+		errorOf(c.CreateExchange(ctx, "by-id", client.Exchange{Type: client.ExchangeConsistentHash, HashProperty: "message_id"})),
+		c.Bind(ctx, client.Binding{Source: "by-user", Destination: "plain", Key: "2"}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments.Without("n").With("n", fieldtable.Int(7))}),
 		errorOf(c.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {

@@ -37,7 +37,9 @@ func (x exchangeCommands) create() *cobra.Command {
 	}
 	var e client.Exchange
 	f := c.Flags()
-	typeName := f.String("type", "direct", "how it chooses bindings: direct, fanout, topic or headers")
+	typeName := f.String("type", "direct", "how it chooses bindings: direct, fanout, topic, headers or x-consistent-hash")
+	f.StringVar(&e.HashHeader, "hash-header", "", "header that x-consistent-hash hashes in place of the routing key")
+	f.StringVar(&e.HashProperty, "hash-property", "", "like --hash-header, for correlation_id, message_id or timestamp")
 	f.BoolVar(&e.AutoDelete, "auto-delete", false, "delete it when its last binding is removed")
 	f.BoolVar(&e.Internal, "internal", false, "only other exchanges can route to it")
 	f.BoolVar(&e.Delayed, "delayed", false, "the header x-delay of an AMQP message delays it")
@@ -154,6 +156,7 @@ func (x exchangeCommands) show() *cobra.Command {
 			}
 			var pairs []string
 			for _, pair := range [][2]string{{"Name", e.Name}, {"AMQP name", plainText(e.AMQPName)}, {"Type", e.Type}, {"Flags", exchangeFlags(e)},
+				{"Hash header", plainText(e.HashHeader)}, {"Hash property", e.HashProperty},
 				{"Bindings", strconv.Itoa(e.Bindings)}, {"Alternate", e.Alternate}, {"Owner of the alternate", e.Owner}} {
 				if pair[1] != "" {
 					pairs = append(pairs, pair[:]...)

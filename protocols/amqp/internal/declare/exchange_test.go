@@ -37,7 +37,16 @@ func TestExchangeMethodsAnswerAsInRabbitMQ(t *testing.T) {
 		fails("a standard exchange is durable", 406, inequivalent("durable", "exchange 'amq.direct'"), exchange("amq.direct", "direct", 0)),
 		fails("reserved prefix", 403, "ACCESS_REFUSED - exchange name 'amq.x' contains reserved prefix 'amq.*'", exchange("amq.x", "direct", 0)),
 		fails("delete with the reserved prefix", 403, "ACCESS_REFUSED - deletion of system exchange 'amq.x' in vhost '/' not allowed", deleteExchange("amq.x", 0)),
-		fails("an unknown type", 406, `"x-consistent-hash" is unknown`, exchange("x", "x-consistent-hash", 0)),
+		fails("an unknown type", 406, `"x-random" is unknown`, exchange("x", "x-random", 0)),
+
+		ok("a hash chooses a binding", exchange("x", "x-consistent-hash", 0), q, bind("x", "q", "10"), publish("x", "k"), has("q", 1, 0)),
+		fails("a weight is a number", 406, "is a weight", exchange("x", "x-consistent-hash", 0), q, bind("x", "q", "k")),
+		fails("an unknown hash property", 406, "invalid arg 'hash-property'", exchange("x", "x-consistent-hash", 0, "hash-property", "type")),
+		fails("two things to hash", 406, "cannot be combined", exchange("x", delayed, 0, delayedType, "x-consistent-hash", "hash-header", "a", "hash-property", "timestamp")),
+		ok("a later declaration may omit the hash header", exchange("x", "x-consistent-hash", 0, "hash-header", "a"), exchange("x", "x-consistent-hash", 0)),
+		fails("another hash header", 406, inequivalent("hash-header", "exchange"),
+			exchange("x", "x-consistent-hash", 0, "hash-header", "a"), exchange("x", "x-consistent-hash", 0, "hash-header", "b")),
+		ok("other types ignore the hash header", exchange("x", "direct", 0, "hash-header", 1), x),
 
 		fails("another type", 406, inequivalent("type", "exchange 'x' in vhost '/': received 'topic' but current is 'direct'"), x, exchange("x", "topic", 0)),
 		fails("other durability", 406, inequivalent("durable", "exchange"), x, exchange("x", "direct", durable)),
