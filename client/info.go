@@ -45,6 +45,13 @@ type QueueInfo struct {
 	// Delivered counts the deliveries since the queue was created, repeated ones included. Older nodes
 	// always report 0.
 	Delivered uint64
+	// Redelivered counts the repeated ones among these. Older nodes always report 0.
+	Redelivered uint64
+	// Taken counts the deliveries by Take among these, from machine version 5 on.
+	Taken uint64
+	// Copies counts the messages among Published that another queue got first: further copies from an exchange
+	// or topic, dead letters and moved messages. It counts from machine version 5 on.
+	Copies uint64
 
 	UniqueIDs uint64 // DedupIDs that unique jobs have now
 	Replaced  uint64 // unique jobs that newer ones have replaced, since the queue was created
@@ -154,6 +161,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
 		ForwardedLetters: q.ForwardedLetters, AMQPName: q.AMQPName, AMQPDeclaration: q.AMQPDeclaration,
+		Redelivered: q.Redelivered, Taken: q.Taken, Copies: q.Copies,
 		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		Breaker: BreakerInfo{

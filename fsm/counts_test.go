@@ -52,7 +52,8 @@ func TestQueueCounts(t *testing.T) {
 func TestFirstVersionDoesNotCountDeliveries(t *testing.T) {
 	s := newState(1)
 	q := &queue{}
-	s.countDelivery(q, true)
+	s.countDelivery(q, true, true)
+	s.countPublished(q, true)
 	s.countDead(q, api.DeathFailures)
 	if q.deliveries != (deliveries{}) || q.dead != 1 {
 		t.Fatalf("%+v", q)

@@ -19,7 +19,7 @@ func (f *frameWriter) queue(q *queue) bool {
 		b = wire.AppendUint(b, v)
 	}
 	if f.version.CountsDeliveries() {
-		b = q.deliveries.append(b)
+		b = q.deliveries.append(b, f.version)
 	}
 	if f.version.CountsDrops() {
 		b = q.drops.append(b)
@@ -50,7 +50,7 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	q.published, q.acked, q.dead, q.purged = c.Uint(), c.Uint(), c.Uint(), c.Uint()
 	q.expired = c.Uint()
 	if s.version.CountsDeliveries() {
-		q.deliveries.read(c)
+		q.deliveries.read(c, s.version)
 	}
 	if s.version.CountsDrops() {
 		q.drops = readQueueDrops(c)

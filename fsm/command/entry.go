@@ -147,6 +147,10 @@ func (v Version) SavesBodies() bool { return v >= 2 }
 // reason.
 func (v Version) CountsDeliveries() bool { return v >= 2 }
 
+// CountsCopies reports whether a queue counts the messages that were no publish of their own, and the
+// deliveries to takes.
+func (v Version) CountsCopies() bool { return v >= 5 }
+
 // CountsDrops reports whether snapshots have the counts of dropped messages.
 func (v Version) CountsDrops() bool { return v >= VersionDrops }
 

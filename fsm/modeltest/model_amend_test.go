@@ -208,6 +208,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 		moved.origin.History, moved.origin.Forgotten = nil, 0
 	}
 	to.add(&moved)
+	m.countCopy(to, true)
 	return api.Verdict{}
 }
 

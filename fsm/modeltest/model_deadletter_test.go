@@ -58,6 +58,7 @@ func (m *Model) moveToDLQ(q *queue, msg *message) {
 	q.remove(msg)
 	q.dead++
 	q.moved++
+	m.countCopy(q.dlq, true)
 	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, released: msg.released, moved: msg.moved, status: ready, death: msg.death,
 		entered: onlyIf(m.version >= 3, m.clock.SteadyMillis)})
 }

@@ -100,6 +100,8 @@ func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 	q.countDelivery(msg)
 	if m.version.CountsDeliveries() {
 		q.delivered++
+		q.redelivered += onlyIf(msg.attempts > 0, uint64(1))
+		q.taken += onlyIf(m.version >= 5 && c.taker.User != "", uint64(1))
 	}
 	q.takeToken()
 	msg.attempts++

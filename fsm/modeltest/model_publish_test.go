@@ -274,6 +274,7 @@ func (m *Model) store(q *queue, d Draft, id api.MessageID) *message {
 		m.hold(msg)
 	}
 	q.add(msg)
+	m.countArrival(q, id)
 	q.stored = amount{q.stored.messages + 1, q.stored.bytes + d.Size}
 	return msg
 }

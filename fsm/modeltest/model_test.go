@@ -30,7 +30,8 @@ type Model struct {
 	exchanges  map[string]api.Exchange // without the standard ones
 	bindings   []binding
 	schedules  []*schedule
-	drops      dropCounts // since the beginning, or since version 4
+	lastStored api.MessageID // the last message that a queue got
+	drops      dropCounts    // since the beginning, or since version 4
 
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order
@@ -165,7 +166,7 @@ type queue struct {
 	attemptSubqueues []*subqueue   // nil if the operation is not all or nothing; see countedSubqueues
 	newTenants       []string      // tenants of the messages that are stored in it
 
-	delivered                              uint64
+	delivered, redelivered, taken, copies  uint64
 	published, acked, dead, purged         uint64
 	expired, overflowed, missed, duplicate uint64
 	replaced                               uint64 // a part of dropped
@@ -244,6 +245,17 @@ func (q *queue) find(seq uint64) *message {
 		}
 	}
 	return nil
+}
+
+// countCopy counts a message of a queue if another queue got it first.
+func (m *Model) countCopy(q *queue, copied bool) {
+	q.copies += onlyIf(copied && m.version >= 5, uint64(1))
+}
+
+// countArrival counts each further copy of a new message.
+func (m *Model) countArrival(q *queue, id api.MessageID) {
+	m.countCopy(q, id == m.lastStored)
+	m.lastStored = id
 }
 
 // add appends a message to the queue.
@@ -340,6 +352,7 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Rules: onlyIf(q.options.rules != api.QueueRules{}, new(q.options.rules)), OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
 		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
 	}
+	i.Redelivered, i.Taken, i.Copies = q.redelivered, q.taken, q.copies
 	i.Groups, i.GroupsParked = q.groups()
 	i.UniqueIDs, _ = q.countJobs()
 	i.Replaced, i.AMQPDeclaration = q.replaced, q.options.labels[vhost.DeclarationLabel]

@@ -124,6 +124,7 @@ func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) 
 	}
 	q.messages[slices.Index(q.messages, old)] = msg
 	q.published, q.replaced = q.published+1, q.replaced+1
+	m.countArrival(q, id)
 	m.drop(q, api.DropReplaced, 1)
 	*m.evictionCount(q)--
 	q.prune()

@@ -2,6 +2,7 @@ package management
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -14,28 +15,51 @@ const (
 	minWindow    = time.Second     // the shortest time over which a rate is computed
 	usualWindow  = 5 * time.Second // as in RabbitMQ; longer if requests are rarer
 	sampleLife   = 2 * time.Minute // unused samples stay for once to twice this time
-	samplesBytes = 256             // of one queue
+	samplesBytes = 320             // of one queue
 )
 
+// The counters of a queue.
+const (
+	statPublished = iota
+	statDelivered // to consumers and gets
+	statConsumed
+	statTaken
+	statRedelivered
+	statAcked
+	statOriginals // published, without the messages that another queue got first
+	counters
+)
+
+// statNames has RabbitMQ's names of the counters that it shows.
+var statNames = [...]string{statPublished: "publish", statDelivered: "deliver_get", statConsumed: "deliver", statTaken: "get", statRedelivered: "redeliver", statAcked: "ack"}
+
+func countersOf(q *client.QueueInfo) [counters]uint64 {
+	return [...]uint64{statPublished: q.Published, statDelivered: q.Delivered, statConsumed: q.Delivered - q.Taken, statTaken: q.Taken,
+		statRedelivered: q.Redelivered, statAcked: q.Acked, statOriginals: q.Published - q.Copies}
+}
+
 // stats is RabbitMQ's message_stats.
-type stats struct {
-	Publish     uint64 `json:"publish"`
-	PublishRate rate   `json:"publish_details"`
-	Deliver     uint64 `json:"deliver_get"`
-	DeliverRate rate   `json:"deliver_get_details"`
-	Ack         uint64 `json:"ack"`
-	AckRate     rate   `json:"ack_details"`
+type stats [counters]struct {
+	count     uint64
+	perSecond float64
 }
 
-type rate struct {
-	PerSecond float64 `json:"rate"`
-}
-
+// add adds to a sum, in which a publish counts once, however many queues it has reached.
 func (s *stats) add(o stats) {
-	s.Publish, s.Deliver, s.Ack = s.Publish+o.Publish, s.Deliver+o.Deliver, s.Ack+o.Ack
-	s.PublishRate.PerSecond += o.PublishRate.PerSecond
-	s.DeliverRate.PerSecond += o.DeliverRate.PerSecond
-	s.AckRate.PerSecond += o.AckRate.PerSecond
+	o[statPublished] = o[statOriginals]
+	for i := range s {
+		s[i].count += o[i].count
+		s[i].perSecond += o[i].perSecond
+	}
+}
+
+func (s stats) MarshalJSON() ([]byte, error) {
+	b := []byte{'{'}
+	for i, name := range statNames {
+		b = fmt.Appendf(b, `"%s":%d,"%[1]s_details":{"rate":%[3]v},`, name, s[i].count, s[i].perSecond)
+	}
+	b[len(b)-1] = '}'
+	return b, nil
 }
 
 type queueID struct {
@@ -45,8 +69,8 @@ type queueID struct {
 
 // sample has the counters of a queue at one time.
 type sample struct {
-	at                          time.Time
-	published, delivered, acked uint64
+	at     time.Time
+	counts [counters]uint64
 }
 
 // rates has two samples of each queue that a request has read lately.
@@ -69,7 +93,7 @@ func (r *rates) note(id queueID, now sample) sample {
 	switch {
 	case !known && !r.memory.TakeSpare(samplesBytes, 1):
 		return now
-	case !known, now.published < pair[0].published: // a restore turns counters back
+	case !known, now.counts[statPublished] < pair[0].counts[statPublished]: // a restore turns counters back
 		pair = [2]sample{now, now}
 	case now.at.Sub(pair[1].at) >= usualWindow:
 		pair = [2]sample{pair[1], now}
@@ -105,16 +129,19 @@ type meter struct {
 
 // stats returns the counters of a queue with their rates. An unknown rate is 0.
 func (m *meter) stats(q *client.QueueInfo) stats {
-	id, now := queueID{api.ShardName(q.Shard), q.Incarnation}, sample{time.Now(), q.Published, q.Delivered, q.Acked}
+	id, now := queueID{api.ShardName(q.Shard), q.Incarnation}, sample{time.Now(), countersOf(q)}
 	before := m.note(id, now)
 	if first, ok := m.first[id]; ok {
 		before = first
 	}
-	s := stats{Publish: now.published, Deliver: now.delivered, Ack: now.acked}
-	if window := now.at.Sub(before.at); window >= minWindow {
-		since := func(was, is uint64) rate { return rate{float64(max(is, was)-was) / window.Seconds()} }
-		s.PublishRate, s.DeliverRate, s.AckRate = since(before.published, s.Publish), since(before.delivered, s.Deliver), since(before.acked, s.Ack)
-	} else if m.first != nil && s != (stats{}) {
+	var s stats
+	window := now.at.Sub(before.at)
+	for i, n := range now.counts {
+		if s[i].count = n; window >= minWindow {
+			s[i].perSecond = float64(n-min(n, before.counts[i])) / window.Seconds()
+		}
+	}
+	if window < minWindow && m.first != nil && s != (stats{}) {
 		m.first[id] = before
 	}
 	return s

@@ -68,6 +68,10 @@ type QueueInfo struct {
 	ForwardedLetters uint64 // its messages that are dead letters of other queues; 0 below machine version 4
 	AMQPName         string // the name for which the hash in Name stands, or ""; a dead-letter queue has that of its queue
 	AMQPDeclaration  string // the label with its declaration, cut to MaxListedLabelBytes
+
+	Redelivered uint64 // of Delivered, the repeated deliveries
+	Taken       uint64 // of Delivered, those to takes; from machine version 5 on
+	Copies      uint64 // of Published, the messages that another queue got first; likewise
 }
 
 // MaxListedLabelBytes keeps a page of queues small, whatever labels they have.
