@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
@@ -28,7 +29,7 @@ type Shared struct {
 // error the caller must close it.
 type Channel struct {
 	link      *channel.Link
-	composer  composer
+	composer  message.Composer
 	publisher *publisher
 	consumers *consumers
 	deliverer *deliverer
@@ -46,7 +47,7 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 	consumers := &consumers{link: link, queues: queues, pool: &shared.credit, deliverer: deliverer, settler: settler}
 	return &Channel{
 		link: link, consumers: consumers, deliverer: deliverer, settler: settler,
-		composer:  composer{conn: link.Connection, replyQueue: consumers.replyQueue},
+		composer:  message.Composer{Sender: message.Sender{Vhost: link.Vhost, User: link.User, Login: link.Login, Rules: link.Rules, ReplyQueue: consumers.replyQueue}},
 		publisher: newPublisher(link, settler.release),
 		getter:    &getter{link: link, queues: queues, deliverer: deliverer, leases: settler.taken},
 	}
@@ -55,11 +56,11 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 // Publish publishes a message whose properties are well-formed. It waits only for room in the client's
 // window, and keeps none of its arguments but a large body.
 func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error {
-	defer c.composer.forget()
-	route, err := c.composer.compose(m, properties, body)
+	defer c.composer.Forget()
+	route, err := c.composer.Compose(m.Exchange, m.RoutingKey, properties, body)
 	switch {
 	case err != nil:
-		return err
+		return frame.Errorf(frame.PreconditionFailed, "%v", err)
 	case c.tx != nil:
 		return c.tx.publish(route, m.Mandatory)
 	}

@@ -181,9 +181,9 @@ func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 	m := u.delivery
 	content := u.consumer.from.contentOf(&m.Message, m.Attempt, m.Failures)
 	d.method = frame.BasicDeliver{
-		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.exchange, RoutingKey: content.key,
+		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.Exchange, RoutingKey: content.Key,
 	}
-	sent = d.link.SendContent(&d.method, content.properties, m.Body, &m.ID, written)
+	sent = d.link.SendContent(&d.method, content.Properties, m.Body, &m.ID, written)
 	m.Message = client.Message{} // the lease may last for hours, and needs no body
 	return sent
 }

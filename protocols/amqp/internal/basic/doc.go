@@ -4,10 +4,10 @@
 // # Where to start reading
 //
 //   - channel.go has Channel, which gives each method to one of the parts below.
-//   - compose.go turns a publish into a client.Route. publisher.go sends it, and reports confirms
+//   - Package message turns a publish into a client.Route. publisher.go sends it, and reports confirms
 //     and returns.
 //   - consume.go starts and cancels consumers. credit.go decides how much the cluster sends them.
-//   - deliverer.go sends their messages, content.go gives these their AMQP form, and tags.go keeps
+//   - deliverer.go sends their messages, and tags.go keeps
 //     those that are unacked. handback.go returns those that wait too long for a channel's prefetch,
 //     and shed.go frees the memory of waiting ones when the node needs it.
 //   - settler.go acks and returns messages. get.go does so for those of basic.get. autoack.go

@@ -72,9 +72,9 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 	from.quorum = t.Attempt > 1 && g.queues.IsQuorum(ctx, from.native)
 	c := from.contentOf(&t.Message, t.Attempt, t.Failures)
 	answer := frame.BasicGetOk{
-		Redelivered: t.Attempt > 1, Exchange: c.exchange, RoutingKey: c.key, MessageCount: uint32(min(t.Remaining, math.MaxUint32)),
+		Redelivered: t.Attempt > 1, Exchange: c.Exchange, RoutingKey: c.Key, MessageCount: uint32(min(t.Remaining, math.MaxUint32)),
 	}
-	g.deliverer.sendTaken(&answer, c.properties, t, m.NoAck)
+	g.deliverer.sendTaken(&answer, c.Properties, t, m.NoAck)
 	return nil
 }
 

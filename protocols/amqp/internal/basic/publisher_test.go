@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -88,10 +89,10 @@ func TestPublishesBehindASlowShardKeepNoCopies(t *testing.T) {
 }
 
 func TestComposingAnOrdinaryPublishAllocatesNothing(t *testing.T) {
-	c := composer{conn: &channel.Connection{Vhost: "shop"}}
+	c := message.Composer{Sender: message.Sender{Vhost: "shop"}}
 	p := table.Properties{ContentType: "application/json", DeliveryMode: 2, MessageID: "m-1", Headers: table.Append(nil, "a", table.Int(1))}
-	m, properties, body := &frame.BasicPublish{RoutingKey: "jobs"}, p.AppendTo(nil), []byte("{}")
+	properties, body := p.AppendTo(nil), []byte("{}")
 	var route *client.Route
-	require.Zero(t, testing.AllocsPerRun(100, func() { route, _ = c.compose(m, properties, body) }))
+	require.Zero(t, testing.AllocsPerRun(100, func() { route, _ = c.Compose("", "jobs", properties, body) }))
 	require.Equal(t, []string{"vhost.shop.jobs"}, route.Keys)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -25,6 +26,10 @@ func sourceOf(link *channel.Link, queues Queues, name string) (source, error) {
 		return source{}, channel.ErrNoLastQueue
 	}
 	return source{name: name, native: link.Vhost.Map(name)}, nil
+}
+
+func (s *source) contentOf(m *client.Message, attempt, failures int) message.Content {
+	return message.ContentOf(m, s.name, s.native, s.quorum, attempt, failures)
 }
 
 // errorOf returns the reply for a consume or take that has failed.

@@ -13,14 +13,14 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
-// also begins the names of such queues.
-const DirectReplyTo = "amq.rabbitmq.reply-to"
+// DirectReplyTo stands for the reply queue of a channel.
+const DirectReplyTo = message.DirectReplyTo
 
 // Connection has the values that the channels of a connection share. Only SentWithoutAcks changes.
 type Connection struct {

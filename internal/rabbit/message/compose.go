@@ -1,15 +1,16 @@
-package basic
+// Package message translates between RabbitMQ's form of a message and the native one, for AMQP and the
+// management API. compose.go has the way in, and content.go the way out. It sends nothing.
+package message
 
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
-	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -27,10 +28,21 @@ const (
 	meaningful = table.HasPriority | table.HasReplyTo | table.HasExpiration | table.HasUserID
 )
 
-// composer turns publishes into routes. It reuses one route, so most publishes allocate nothing.
-type composer struct {
-	conn       *channel.Connection
-	replyQueue func() string // of the channel's consumer of direct replies, or ""
+// DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
+// also begins the names of such queues.
+const DirectReplyTo = "amq.rabbitmq.reply-to"
+
+// Sender is the client that publishes.
+type Sender struct {
+	Vhost       vhost.Name
+	User, Login string
+	Rules       func() *access.Rules
+	ReplyQueue  func() string // of its consumer of direct replies, or ""
+}
+
+// Composer turns publishes into routes. It reuses one route, so most publishes allocate nothing.
+type Composer struct {
+	Sender
 
 	route                  client.Route
 	envelope               client.Envelope
@@ -52,11 +64,12 @@ func (n *lastName) of(v vhost.Name, original string) string {
 	return n.native
 }
 
-// compose returns the route of a publish. It is valid until the next call, and shares the memory of the arguments.
-func (c *composer) compose(m *frame.BasicPublish, properties, body []byte) (*client.Route, error) {
-	c.envelope = client.Envelope{Exchange: m.Exchange, Keys: append(c.envelope.Keys[:0], m.RoutingKey), Properties: properties}
+// Compose returns the route of a publish with well-formed properties. It is valid until the next call, and
+// shares the memory of the arguments. An error is the sender's mistake.
+func (c *Composer) Compose(exchange, key string, properties, body []byte) (*client.Route, error) {
+	c.envelope = client.Envelope{Exchange: exchange, Keys: append(c.envelope.Keys[:0], key), Properties: properties}
 	c.route = client.Route{
-		Exchange: c.exchange.of(c.conn.Vhost, m.Exchange), DelayIfDelayed: true,
+		Exchange: c.exchange.of(c.Vhost, exchange), DelayIfDelayed: true,
 		Message: client.Message{Body: body, Envelope: &c.envelope},
 	}
 	blind, err := c.readHeaders(table.HeadersOf(properties))
@@ -70,18 +83,18 @@ func (c *composer) compose(m *frame.BasicPublish, properties, body []byte) (*cli
 	if c.route.Exchange == "" {
 		c.queues = c.queues[:0]
 		for _, key := range c.envelope.Keys {
-			c.queues = append(c.queues, c.queue.of(c.conn.Vhost, key))
+			c.queues = append(c.queues, c.queue.of(c.Vhost, key))
 		}
 		c.route.Keys = c.queues
 	}
 	return &c.route, nil
 }
 
-// forget lets go of the last message, which an idle channel would keep in memory.
-func (c *composer) forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
+// Forget lets go of the last message, which an idle channel would keep in memory.
+func (c *Composer) Forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
 
 // readHeaders takes the further keys, the delay and the deduplication ID from the headers. blind reports whether they have BCC.
-func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
+func (c *Composer) readHeaders(headers table.Table) (blind bool, err error) {
 	var copies, blindCopies table.Value
 	for name, value := range headers.All() {
 		switch string(name) {
@@ -93,7 +106,7 @@ func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
 			c.route.Message.Delay = delayOf(value)
 		case dedupHeader:
 			if c.route.Message.DedupID = dedupIDOf(value); len(c.route.Message.DedupID) > api.MaxKeyBytes {
-				return false, frame.Errorf(frame.PreconditionFailed, "invalid message: '%s' may have %d bytes", dedupHeader, api.MaxKeyBytes)
+				return false, fmt.Errorf("invalid message: '%s' may have %d bytes", dedupHeader, api.MaxKeyBytes)
 			}
 		}
 	}
@@ -104,19 +117,19 @@ func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
 }
 
 // addKeys adds the texts of an array to the keys. Like RabbitMQ, it ignores items of other types.
-func (c *composer) addKeys(header string, value table.Value) error {
+func (c *Composer) addKeys(header string, value table.Value) error {
 	if value.Type == 0 {
 		return nil
 	}
 	if value.Type != table.TypeArray {
-		return frame.Errorf(frame.PreconditionFailed, "invalid message: unacceptable_type_in_header: '%s' must be an array", header)
+		return fmt.Errorf("invalid message: unacceptable_type_in_header: '%s' must be an array", header)
 	}
 	for item := range value.Items() {
 		if item.Type != table.TypeText {
 			continue
 		}
 		if len(c.envelope.Keys) == api.MaxRouteKeys || len(item.Raw) > maxShortText {
-			return frame.Errorf(frame.PreconditionFailed, "invalid message: with 'CC' and 'BCC' it may have %d routing keys of %d bytes", api.MaxRouteKeys, maxShortText)
+			return fmt.Errorf("invalid message: with 'CC' and 'BCC' it may have %d routing keys of %d bytes", api.MaxRouteKeys, maxShortText)
 		}
 		c.envelope.Keys = append(c.envelope.Keys, string(item.Raw))
 	}
@@ -152,27 +165,27 @@ func delayOf(value table.Value) time.Duration {
 
 // readProperties checks the properties and takes priority and time to live from them. It replaces them
 // in the envelope if they have BCC or ask for a direct reply.
-func (c *composer) readProperties(blind bool) error {
+func (c *Composer) readProperties(blind bool) error {
 	p, err := table.ReadProperties(c.envelope.Properties)
 	if err != nil {
-		return frame.Errorf(frame.FrameError, "%v", err)
+		return err
 	}
-	if p.Flags&table.HasUserID != 0 && p.UserID != c.conn.User && p.UserID != c.conn.Login {
-		return frame.Errorf(frame.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, c.conn.Login)
+	if p.Flags&table.HasUserID != 0 && p.UserID != c.User && p.UserID != c.Login {
+		return fmt.Errorf("user_id property set to '%s' but authenticated user was '%s'", p.UserID, c.Login)
 	}
 	if p.Flags&table.HasExpiration != 0 {
 		if c.route.Message.TTL, err = timeToLive(p.Expiration); err != nil {
-			return frame.Errorf(frame.PreconditionFailed, "invalid expiration '%s': %v", p.Expiration, err)
+			return fmt.Errorf("invalid expiration '%s': %v", p.Expiration, err)
 		}
 	}
 	if p.Flags&table.HasPriority != 0 {
 		c.priority = min(p.Priority, maxPriority)
 		c.route.Message.Priority = &c.priority
 	}
-	direct := p.ReplyTo == channel.DirectReplyTo
+	direct := p.ReplyTo == DirectReplyTo
 	if direct {
-		if p.ReplyTo = c.replyQueue(); p.ReplyTo == "" {
-			return frame.Errorf(frame.PreconditionFailed, "fast reply consumer does not exist")
+		if p.ReplyTo = c.ReplyQueue(); p.ReplyTo == "" {
+			return errors.New("fast reply consumer does not exist")
 		}
 	}
 	c.route.ReplyQueue = c.nativeReplyQueue(p.ReplyTo)
@@ -187,15 +200,15 @@ func (c *composer) readProperties(blind bool) error {
 
 // nativeReplyQueue returns the queue to which workers of other protocols respond. It returns "" if the user
 // may not publish there: the broker would refuse that message, and AMQP allows any text as reply-to.
-func (c *composer) nativeReplyQueue(replyTo string) string {
-	native := c.reply.of(c.conn.Vhost, replyTo)
+func (c *Composer) nativeReplyQueue(replyTo string) string {
+	native := c.reply.of(c.Vhost, replyTo)
 	if native == "" {
 		return ""
 	}
 	if time.Since(c.rulesAt) >= rulesLife {
-		c.rules, c.rulesAt = c.conn.Rules(), time.Now()
+		c.rules, c.rulesAt = c.Rules(), time.Now()
 	}
-	if !c.rules.May(c.conn.User, access.Publish, native) {
+	if !c.rules.May(c.User, access.Publish, native) {
 		return ""
 	}
 	return native

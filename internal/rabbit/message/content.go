@@ -1,4 +1,4 @@
-package basic
+package message
 
 import (
 	"maps"
@@ -18,25 +18,25 @@ const (
 	deliveryCountHeader = "x-delivery-count"
 )
 
-// content is a message as an AMQP client gets it, without the body.
-type content struct {
-	exchange, key string
-	properties    []byte
+// Content is a message as an AMQP client gets it, without the body.
+type Content struct {
+	Exchange, Key string
+	Properties    []byte
 }
 
-// contentOf returns the AMQP form of a message from the queue.
-func (s *source) contentOf(m *client.Message, attempt, failures int) content {
-	var c content
+// ContentOf returns the AMQP form of a message from a queue, which has a name for the client and a native one.
+func ContentOf(m *client.Message, queue, native string, quorum bool, attempt, failures int) Content {
+	var c Content
 	if e := m.Envelope; e != nil {
-		c = content{e.Exchange, e.Keys[0], e.Properties}
+		c = Content{e.Exchange, e.Keys[0], e.Properties}
 	} else {
-		c = content{"", s.name, nativeProperties(m, vhost.Of(s.native))}
+		c = Content{"", queue, nativeProperties(m, vhost.Of(native))}
 		if o := m.Origin; o != nil {
-			c.exchange, c.key = vhost.Original(o.Exchange, nil), o.Key
+			c.Exchange, c.Key = vhost.Original(o.Exchange, nil), o.Key
 		}
 	}
-	if s.quorum && attempt > 1 {
-		c.properties = withDeliveryCount(c.properties, failures)
+	if quorum && attempt > 1 {
+		c.Properties = withDeliveryCount(c.Properties, failures)
 	}
 	return c
 }
