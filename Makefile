@@ -90,7 +90,7 @@ test-tools: ## the tests of the fault suite itself, and the simulation (Linux, r
 test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
 	scripts/test-console.sh
 
-test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go SDK of AWS (installed from Debian if missing)
+test-doors: ## adapters, the workers in examples, and boto3, Celery, HAProxy and the Go SDK of AWS (installed from Debian if missing)
 	scripts/test-doors.sh
 
 test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)

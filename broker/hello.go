@@ -153,8 +153,14 @@ func (c *conn) login(h *transport.Hello) (err error) {
 	case c.principal.User != "": // from ServeAs
 	case h.TLS && !encrypted:
 		return transport.Errorf(api.CodeUnsupported, "the client wants TLS, but this connection is not encrypted")
+	case h.Auth == transport.AuthPassword:
+		name, password, _ := strings.Cut(string(h.AuthData), "\x00")
+		named := NamedSecret{Name: name, Secret: access.NewSecret(password), Confidential: Confidential(encrypted, c.remote)}
+		if c.principal, err = c.b.Authenticate(Credentials{Named: &named}, c.door, c.remote); err != nil {
+			return err
+		}
 	case h.Auth != transport.AuthToken && (h.Auth != "" || len(h.AuthData) > 0):
-		return transport.Errorf(api.CodeUnsupported, "unknown kind of authentication: this node supports %q", transport.AuthToken)
+		return transport.Errorf(api.CodeUnsupported, "unknown kind of authentication: this node supports %q and %q", transport.AuthToken, transport.AuthPassword)
 	case h.Auth == transport.AuthToken && len(h.AuthData) == 0:
 		return asDenied(access.ErrMalformed)
 	default:

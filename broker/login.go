@@ -103,7 +103,7 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 	switch role.Kind {
 	case certs.KindUser:
 	case "":
-		p.User, why = access.AnonymousUser, "this cluster needs credentials: set FERRY_CREDENTIALS to a file from ferry user add"
+		p.User, why = access.AnonymousUser, "this cluster needs credentials: set FERRY_CREDENTIALS to a file from ferry user add, or to one with the lines login: NAME and password: PASSWORD"
 	default:
 		p.User, why = "", "the certificate of a node cannot be used by a client"
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"errors"
 	"maps"
+	"net/netip"
 	"runtime"
 	"sync"
 	"time"
@@ -20,6 +21,12 @@ type NamedSecret struct {
 	Name         string
 	Secret       access.Secret
 	Confidential bool // no other machine can have read it
+}
+
+// Confidential reports whether no other machine can read what a client sends.
+func Confidential(encrypted bool, remote string) bool {
+	address, _ := netip.ParseAddrPort(remote)
+	return encrypted || address.Addr().IsLoopback()
 }
 
 const (
@@ -179,7 +186,8 @@ func (c *passwordChecker) leave(input hashInput, job *hashJob) {
 
 // checkScope returns why a right password does not log in at a door, or nil.
 func checkScope(p *access.Password, door Door) error {
-	if p.Scope == access.ScopeAll || door == DoorAMQP || door == DoorManagement && p.Scope == access.ScopeManagement {
+	monitors := door == DoorManagement || door == DoorHTTP // the latter has passwords for metrics, not for its API
+	if p.Scope == access.ScopeAll || door == DoorAMQP || monitors && p.Scope == access.ScopeManagement {
 		return nil
 	}
 	return errors.New("this login would allow more here than its tags and permissions did in RabbitMQ: add another with ferry user password USER --login NAME")

@@ -86,9 +86,18 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 			l.Drops = slices.DeleteFunc(l.Drops, func(d api.DropInfo) bool { return !r.may(access.Any, d.Name) })
 		})
 	case transport.QueryConnections:
-		q.Name = r.user.Name
+		if !r.monitors() {
+			q.Name = r.user.Name
+		}
 	}
 	return qs.query(ctx, &q)
+}
+
+// monitors reports whether the user has a tag with which RabbitMQ shows all connections. The right look on all
+// names cannot stand for it, because that also shows the queues of other virtual hosts.
+func (r rights) monitors() bool {
+	a := r.user.RabbitMQ
+	return a != nil && len(r.user.Look) > 0 && (slices.Contains(a.Tags, "monitoring") || slices.Contains(a.Tags, "administrator"))
 }
 
 // visiblePage reads a list until it has a full page of visible items, because a client continues

@@ -21,6 +21,8 @@ import (
 //	# a comment
 //	url: ferrys://a,b,c
 //	token: USER.ID.SECRET
+//	login: NAME
+//	password: PASSWORD
 //	the user's certificate with its intermediates, then its key, in PEM format
 //	the certificates of the trusted authorities, in PEM format
 //
@@ -32,6 +34,11 @@ type Credentials struct {
 	Cert  []byte        // PEM; a user has a token or a certificate, not both
 	Key   access.Secret // PEM
 	CA    []byte        // PEM; empty: the authorities of the system
+
+	// Login and Password replace the token or certificate. With ferry:// the network can read them, and
+	// only a node with --passwords-without-tls accepts them from another machine.
+	Login    string
+	Password access.Secret
 }
 
 // ErrCredentials means that a credentials file is missing, damaged, or readable by all users of
@@ -112,14 +119,18 @@ func parseCredentials(text string) (c Credentials, err error) {
 func (c *Credentials) addField(line string) error {
 	name, value, _ := strings.Cut(line, ":")
 	switch value = strings.TrimSpace(value); {
-	case name != "url" && name != "token":
-		return errors.New(`expected "url:", "token:", a PEM block or a comment`)
+	case name != "url" && name != "token" && name != "login" && name != "password":
+		return errors.New(`expected "url:", "token:", "login:", "password:", a PEM block or a comment`)
 	case value == "":
 		return fmt.Errorf("%s has no value", name)
 	case name == "url" && c.URL == "":
 		c.URL = value
 	case name == "token" && c.Token.IsZero():
 		c.Token = access.NewSecret(value)
+	case name == "login" && c.Login == "":
+		c.Login = value
+	case name == "password" && c.Password.IsZero():
+		c.Password = access.NewSecret(value)
 	default:
 		return fmt.Errorf("%s is given twice", name)
 	}
@@ -148,6 +159,12 @@ func (c *Credentials) addBlock(text []byte) error {
 
 func (c Credentials) validate() error {
 	switch {
+	case (c.Login == "") != c.Password.IsZero():
+		return errors.New(`"login:" and "password:" are needed together`)
+	case c.Login != "" && (!c.Token.IsZero() || len(c.Cert) > 0):
+		return errors.New("it has a password beside a token or a user's certificate: remove one of them")
+	case !fitsLine(c.Login) || !fitsLine(c.Password.Reveal()):
+		return errors.New("the login and the password must each be one line, without spaces at its ends")
 	case c.URL == "" && !c.hasSecret() && !c.needTLS():
 		return errors.New("the file is empty")
 	case !c.Token.IsZero() && len(c.Cert) > 0:
@@ -164,8 +181,15 @@ func (c Credentials) validate() error {
 	return err
 }
 
-func (c Credentials) hasSecret() bool { return !c.Token.IsZero() || !c.Key.IsZero() }
-func (c Credentials) needTLS() bool   { return len(c.CA) > 0 || len(c.Cert) > 0 }
+// fitsLine reports whether a value is read from a file as it was written.
+func fitsLine(value string) bool {
+	return value == strings.TrimSpace(value) && !strings.ContainsAny(value, "\r\n\x00")
+}
+
+func (c Credentials) hasSecret() bool {
+	return !c.Password.IsZero() || !c.Token.IsZero() || !c.Key.IsZero()
+}
+func (c Credentials) needTLS() bool { return len(c.CA) > 0 || len(c.Cert) > 0 }
 
 // Encode returns the text of the credentials file, with its secrets.
 func (c Credentials) Encode() []byte {
@@ -177,6 +201,8 @@ func (c Credentials) Encode() []byte {
 	}
 	add("url: ", c.URL)
 	add("token: ", c.Token.Reveal())
+	add("login: ", c.Login)
+	add("password: ", c.Password.Reveal())
 	add("# The user's certificate and key:\n", onlyBlocks(string(c.Cert))+onlyBlocks(c.Key.Reveal()))
 	add("# Trusted authorities:\n", onlyBlocks(string(c.CA)))
 	return b

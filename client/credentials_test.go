@@ -209,3 +209,15 @@ func TestChangeAccessSurvivesARivalAndALostAnswer(t *testing.T) {
 		require.JSONEq(t, `{"users":[{"name":"mine"},{"name":"rival"}]}`, string(stored.Load().Document))
 	})
 }
+
+func TestAPasswordThatAFileCannotKeepIsRefused(t *testing.T) {
+	secret := access.NewSecret
+	for want, c := range map[string]Credentials{
+		"together":   {Login: "ann"},
+		"one line":   {Login: "ann", Password: secret("a\nurl: ferry://b")},
+		"spaces":     {Login: "ann", Password: secret("a ")},
+		"remove one": {Login: "ann", Password: secret("a"), Token: secret("b")},
+	} {
+		require.ErrorContains(t, c.Write(filepath.Join(t.TempDir(), "cred")), want)
+	}
+}

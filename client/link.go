@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -92,7 +91,7 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 		sizes.ReadBuffer = gatewayBuffer
 	}
 	conn := transport.NewConn(nc, sizes)
-	hello, err := shakeHands(ctx, conn, o, credentials.Token)
+	hello, err := shakeHands(ctx, conn, o, credentials)
 	if err != nil {
 		return nil, errors.Join(helloError(addr, err), conn.Close())
 	}
@@ -111,14 +110,16 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 // clientVersion identifies this library to the node.
 const clientVersion = "ferrymq-go/1"
 
-func shakeHands(ctx context.Context, conn *transport.Conn, o *options, token access.Secret) (ok transport.HelloOK, err error) {
+func shakeHands(ctx context.Context, conn *transport.Conn, o *options, c Credentials) (ok transport.HelloOK, err error) {
 	hello := transport.Hello{
 		VersionMin: transport.Version, VersionMax: transport.Version,
 		Client: clientVersion, Name: o.name, FrameMax: transport.LargeFrameMax,
 		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted, Routes: true, Envelopes: o.envelopes,
 	}
-	if !token.IsZero() {
-		hello.Auth, hello.AuthData = transport.AuthToken, []byte(token.Reveal())
+	if !c.Token.IsZero() {
+		hello.Auth, hello.AuthData = transport.AuthToken, []byte(c.Token.Reveal())
+	} else if c.Login != "" {
+		hello.Auth, hello.AuthData = transport.AuthPassword, []byte(c.Login+"\x00"+c.Password.Reveal())
 	}
 	conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	if err := conn.Send(ctx, transport.Frame{Op: transport.OpHello, Payload: hello.AppendTo(nil)}); err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // Each link reads the credentials file again, starts TLS if the URL asks for it, and sends the
-// token in its Hello.
+// token or password in its Hello.
 
 // resolve returns the URL to dial and its addresses, and sets o.encrypted. It returns the mistakes
 // in the credentials that would fail every link.
@@ -53,8 +53,8 @@ func (o *options) checkUse(c Credentials, addr string) error {
 		return credentialsError(fmt.Errorf("%s is for TLS: connect with %s", o.credentials, tlsScheme))
 	case !c.hasSecret() || isLoopback(addr):
 		return nil
-	case !o.encrypted:
-		return credentialsError(fmt.Errorf("a token is sent to %s only with TLS: connect with %s", addr, tlsScheme))
+	case !o.encrypted && c.Password.IsZero(): // the node decides whether a password needs TLS
+		return credentialsError(fmt.Errorf("a token is sent to %s only with TLS: connect with %s, or use a password", addr, tlsScheme))
 	}
 	if err := certs.CheckPrivate(o.credentials); err != nil {
 		return credentialsError(err)

@@ -67,7 +67,7 @@ func WithName(name string) Option { return func(o *options) { o.name = name } }
 // no restart. The URL in it is read only by Dial.
 //
 // Except for loopback addresses, the client sends a token only with TLS, and refuses a file with
-// a secret that all users of the machine can read.
+// a secret that all users of the machine can read. It sends a password also without TLS.
 func WithCredentials(path string) Option { return func(o *options) { o.credentials = path } }
 
 var noLogger = slog.New(slog.DiscardHandler)

@@ -62,6 +62,9 @@ func (c *Console) identify(r *http.Request) (_ *caller, err error) {
 		if from.principal, err = c.o.Users.Identify(r, loginOf(r)); err != nil {
 			return nil, err
 		}
+		if from.principal.User == access.AnonymousUser && !c.knowsHost(r) { // a starting node has learned its users since guard
+			return nil, errForeignHost
+		}
 	}
 	from.may = c.o.rightsOf(from.principal.User)
 	if from.sampler, err = c.samplers.of(from.principal.User); err == nil {

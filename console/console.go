@@ -13,14 +13,17 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/sys/webhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Path is where the console is served.
 const Path = "/console/"
 
+// FormMax limits the bytes of a form, for example of an edited message.
+const FormMax = 1 << 20
+
 const (
 	requestTimeout = 8 * time.Second
-	formMax        = 1 << 20 // bytes of a form, for example of an edited message
 
 	keyCookie = "ferry-console"
 )
@@ -36,7 +39,8 @@ type Options struct {
 	// HideBodies hides headers and bodies of messages.
 	HideBodies bool
 	// Hosts are the names under which browsers may reach the console, beside localhost and IP
-	// addresses. Without TLS, other names are refused: a foreign website could lead its name here.
+	// addresses. Without TLS, other names are refused unless every browser must log in: a foreign
+	// website could lead its name here.
 	Hosts []string
 	// Key, if it is not empty, must be in the first address that a browser opens.
 	Key string
@@ -118,6 +122,19 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 	return all
 }
 
+var errForeignHost = &Refusal{Status: http.StatusForbidden, Reason: "The console does not answer under this name while it needs no login. " +
+	"Open it with an IP address, under a name without a dot such as localhost, or under the name that the node advertises."}
+
+// knowsHost reports whether the host of a request cannot be the name of a foreign website.
+func (c *Console) knowsHost(r *http.Request) bool {
+	return r.TLS != nil || webhost.Known(r.Host, c.o.Hosts) // with TLS, the browser has checked the name
+}
+
+// needsLogin reports whether every browser must log in. A browser sends no login to a foreign name.
+func (c *Console) needsLogin() bool {
+	return c.o.Users != nil && c.o.Users.Rules().User(access.AnonymousUser) == nil
+}
+
 // guard refuses requests that a foreign website could cause, and those without the key.
 func (c *Console) guard(next http.Handler) http.Handler {
 	next = http.NewCrossOriginProtection().Handler(next)
@@ -127,14 +144,14 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		if r.TLS == nil && !webhost.Known(r.Host, c.o.Hosts) { // with TLS, the browser has checked the name
-			http.Error(w, "The console does not answer under this name. Open it with an IP address, under a name without a dot such as localhost, or under the name that the node advertises.", http.StatusForbidden)
+		if !c.knowsHost(r) && !c.needsLogin() {
+			http.Error(w, errForeignHost.Reason, errForeignHost.Status)
 			return
 		}
 		if c.o.Key != "" && !c.admitted(w, r) {
 			return
 		}
-		r.Body = http.MaxBytesReader(w, r.Body, formMax)
+		r.Body = http.MaxBytesReader(w, r.Body, FormMax)
 		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		next.ServeHTTP(w, r.WithContext(ctx))

@@ -52,11 +52,11 @@ func loginOf(r *http.Request) access.Secret {
 }
 
 // setLogin sets the cookie, or deletes it if login is zero. Without TLS, browsers would not return a
-// Secure cookie.
+// Secure cookie. The origin of the form shows TLS that ends at a proxy.
 func setLogin(w http.ResponseWriter, r *http.Request, login access.Secret) {
 	cookie := &http.Cookie{
 		Name: loginCookie, Value: login.Reveal(), Path: Path, MaxAge: int(loginLifetime.Seconds()),
-		HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode,
+		HttpOnly: true, Secure: r.TLS != nil || strings.HasPrefix(r.Header.Get("Origin"), "https://"), SameSite: http.SameSiteStrictMode,
 	}
 	if login.IsZero() {
 		cookie.MaxAge = -1

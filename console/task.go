@@ -126,7 +126,7 @@ func act(c *caller, w http.ResponseWriter, r *http.Request, name string) {
 func attempt(c *caller, r *http.Request, a *action) (t *task, result outcome, err error) {
 	if err := r.ParseForm(); err != nil {
 		if _, large := errors.AsType[*http.MaxBytesError](err); large {
-			return nil, result, inputf("the form has more than %d KiB; the command line takes larger messages", formMax>>10)
+			return nil, result, inputf("the form has more than %d KiB; the command line takes larger messages", FormMax>>10)
 		}
 		return nil, result, inputf("the form cannot be read: %v", err)
 	}

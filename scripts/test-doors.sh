@@ -13,9 +13,10 @@ python=/usr/bin/python3 # the one that has Debian's packages
 for module in boto3 celery pika pycurl flake8 mypy; do
 	need "python3-$module" $python -c "import $module"
 done
-for program in curl jq shellcheck; do
+for program in curl haproxy jq openssl shellcheck; do
 	need $program command -v $program
 done
+need iproute2 command -v ip
 need nodejs command -v node
 need eslint test -x /usr/bin/eslint
 need node-typescript test -x /usr/bin/tsc

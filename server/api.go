@@ -28,14 +28,18 @@ import (
 )
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
-func doors(a httpAccess, node management.Node, b *budget.Budget, version string, log *slog.Logger) []door.Door {
-	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Console: consoleURL(a.conf, a.conf.HTTP), Logger: log}
+func doors(a httpAccess, node management.Node, web *console.Console, b *budget.Budget, version string, log *slog.Logger) []door.Door {
+	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Logger: log}
 	rabbit.Node, rabbit.Listeners = node, slices.Concat([]string{a.conf.Listen, a.conf.HTTP, a.conf.API, a.conf.AMQP}, a.conf.Dev.API, a.conf.Dev.AMQP)
-	return []door.Door{httpapi.Door{}, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
+	all := []door.Door{httpapi.Door{}}
+	if web != nil && apiHasConsole(a.conf) {
+		all, rabbit.Console = append(all, consoleDoor{web}), console.Path
+	}
+	return append(all, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks}))
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
-func startAPI(a httpAccess, node management.Node, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+func startAPI(a httpAccess, node management.Node, web *console.Console, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
 	c := a.conf
 	if !c.HasAPI() {
 		return nil, nil
@@ -50,7 +54,7 @@ func startAPI(a httpAccess, node management.Node, open <-chan struct{}, sec *sec
 		hosts = append(hosts, u.Hostname())
 	}
 	port := door.Open(l, door.Options{
-		Doors: doors(a, node, b, version, log), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Doors: doors(a, node, web, b, version, log), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
 		Connections: filesOf(c).api, Budget: b, MessageMax: int(c.LargestBody()),
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})
@@ -94,6 +98,9 @@ func (n doorNode) LoginWithKey(r *http.Request, name, keyID string, verify func(
 }
 
 func (n doorNode) Connect(ctx context.Context, who door.Caller, opts ...client.Option) (*client.Conn, error) {
+	if broker.Door(who.Door) == broker.DoorManagement {
+		opts = append(opts, client.WithEnvelopes())
+	}
 	return n.connect(ctx, who.Principal, broker.Door(who.Door), who.Host, append(opts, client.WithName(who.Door+" door of "+n.conf.Node))...)
 }
 

@@ -1,15 +1,19 @@
 package server
 
 import (
+	"bytes"
 	"context"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -35,11 +39,47 @@ func hasConsole(c *config.Config) bool {
 	return c.HTTP != config.HTTPOff && (c.Console == config.ConsoleRead || c.Console == config.ConsoleWrite)
 }
 
+// apiHasConsole reports whether the port of --api may serve the console. It must not bring the console to a
+// network that --http leaves out.
+func apiHasConsole(c *config.Config) bool {
+	host, _, _ := net.SplitHostPort(c.HTTP)
+	apiHost, _, _ := net.SplitHostPort(c.API)
+	return host == apiHost || host == "" || net.ParseIP(host).IsUnspecified()
+}
+
+// consoleDoor is a door.WebDoor that serves the console beside the management API, where users of RabbitMQ look for it.
+type consoleDoor struct{ web *console.Console }
+
+func (consoleDoor) Name() string  { return string(broker.DoorConsole) }
+func (consoleDoor) ChecksOrigin() {}
+
+func (consoleDoor) Owns(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path+"/", console.Path) && !door.FromAWS(r)
+}
+
+// Serve lets the port read a form, so that its limits for memory and slow callers apply.
+func (d consoleDoor) Serve(w http.ResponseWriter, r *door.Request) {
+	form, err := r.BodyUpTo(console.FormMax)
+	if err != nil {
+		d.Refuse(w, r.HTTP, err)
+		return
+	}
+	read := *r.HTTP
+	read.Body = io.NopCloser(bytes.NewReader(form))
+	d.web.ServeHTTP(w, &read)
+}
+
+func (consoleDoor) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
+	p := door.ProblemOf(err)
+	door.SetRetryAfter(w, p.RetryAfter)
+	say(w, p.Status, p.Message)
+}
+
 // ConsoleURL returns the address of the node's web console for a browser, or "off".
 func (s *Supervisor) ConsoleURL() string { return consoleURL(s.conf, s.http.addr) }
 
 // consoleURL returns the address of a console that listens on bound. It prefers the host that
-// clients use: the console accepts no other name, and the certificate has it.
+// clients use: an open console accepts no other name, and the certificate has it.
 func consoleURL(c *config.Config, bound string) string {
 	if !hasConsole(c) {
 		return config.ConsoleOff

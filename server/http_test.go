@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport"
@@ -102,12 +103,18 @@ func TestAnAddressThatMustWaitIsToldHowLong(t *testing.T) {
 	err := asRefusal(&transport.Error{Code: api.CodeDenied, RetryAfterMs: 2500})
 	answers := map[string]*httptest.ResponseRecorder{"metrics": httptest.NewRecorder()}
 	refuse(answers["metrics"], err)
-	for _, d := range doors(httpAccess{conf: new(config.Config)}, nil, budget.New(budget.Options{}), "", slog.Default()) {
+	for _, d := range doors(httpAccess{conf: new(config.Config)}, nil, new(console.Console), budget.New(budget.Options{}), "", slog.Default()) {
 		answers[d.Name()] = httptest.NewRecorder()
 		d.Refuse(answers[d.Name()], httptest.NewRequest(http.MethodGet, "/", nil), asProblem(err))
 	}
 	for name, w := range answers {
 		require.Equal(t, http.StatusTooManyRequests, w.Code, name)
 		require.Equal(t, "3", w.Header().Get("Retry-After"), name)
+	}
+}
+
+func TestTheAPIPortBringsTheConsoleToNoFurtherNetwork(t *testing.T) {
+	for address, want := range map[string]bool{":7702": true, "0.0.0.0:7702": true, "10.0.0.1:7702": true, "10.1.0.1:7702": false, "127.0.0.1:7702": false} {
+		require.Equal(t, want, apiHasConsole(&config.Config{HTTP: address, API: "10.0.0.1:7703"}), address)
 	}
 }

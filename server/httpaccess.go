@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -34,7 +33,7 @@ type httpAccess struct {
 
 var (
 	errNoCredentials = &console.Refusal{Status: http.StatusUnauthorized,
-		Reason: `this cluster needs credentials: send a token as "Authorization: Bearer TOKEN", or a user's certificate`}
+		Reason: `this cluster needs credentials: send a token as "Authorization: Bearer TOKEN", or a user's certificate. Metrics also accept a name with a password`}
 	errPlainToken = &console.Refusal{Status: http.StatusForbidden, Reason: "except on loopback, a token is accepted only with TLS: use https://"}
 )
 
@@ -50,7 +49,7 @@ func (a httpAccess) Rules() *access.Rules {
 	return access.OpenRules()
 }
 
-// identify returns the user of a request's token or certificate, or the anonymous user.
+// identify returns the user of a request's token, certificate or password, or the anonymous user.
 func (a httpAccess) identify(r *http.Request, door broker.Door) (access.Principal, error) {
 	rules := a.Rules()
 	open := rules.User(access.AnonymousUser) != nil
@@ -58,7 +57,14 @@ func (a httpAccess) identify(r *http.Request, door broker.Door) (access.Principa
 	if _, err := access.ParseToken(c.Token); err != nil && open {
 		c.Token = access.Secret{} // meant for a proxy, or a token that a scraper sends to all its targets
 	}
-	switch none := c == (broker.Credentials{}); {
+	none := c == (broker.Credentials{})
+	if login, password, ok := r.BasicAuth(); ok && none && door == broker.DoorHTTP && (!open || rules.Password(login) != nil) {
+		// With an anonymous user, a refused password may be meant for a proxy.
+		if p, err := a.authenticate(r, namedSecret(r, login, access.NewSecret(password)), door); err == nil || !open {
+			return p, err
+		}
+	}
+	switch {
 	case none && open:
 		return access.Principal{User: access.AnonymousUser}, nil
 	case none && door == broker.DoorConsole && rules.HasUsers():
@@ -163,8 +169,7 @@ func namedSecret(r *http.Request, name string, password access.Secret) broker.Cr
 
 // isConfidential reports whether no other machine can have read the request.
 func isConfidential(r *http.Request) bool {
-	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
-	return r.TLS != nil || remote.Addr().IsLoopback()
+	return broker.Confidential(r.TLS != nil, r.RemoteAddr)
 }
 
 // userHandler serves a user who has the right that the route needs.
@@ -207,6 +212,7 @@ func refuse(w http.ResponseWriter, err error) {
 	}
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
+		w.Header().Add("WWW-Authenticate", `Basic realm="FerryMQ"`)
 	}
 	say(w, status, err.Error())
 }

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"context"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -13,7 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -37,7 +41,7 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 	}
 	setPasswords(stored)
 
-	r := httptest.NewRequest(http.MethodPost, "http://localhost/console/login", nil) // its address is not loopback
+	r := httptest.NewRequest(http.MethodPost, "http://mq.example.com/console/login", nil) // its address is not loopback
 	r.PostForm = url.Values{"name": {"admin"}, "token": {password}}
 	web, end := newConsole(a, slog.New(slog.DiscardHandler))
 	defer end()
@@ -49,6 +53,7 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 	logins := []func() (access.Principal, error){
 		func() (access.Principal, error) { return consoleUsers{a}.Identify(r, access.NewSecret(cookie.Value)) },
 		func() (access.Principal, error) { return doorNode{a}.Login(r, string(broker.DoorManagement)) },
+		func() (access.Principal, error) { return a.identify(r, broker.DoorHTTP) },
 	}
 	for _, login := range logins {
 		p, err := login()
@@ -68,6 +73,46 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 	}
 }
 
+// remoteConn is a connection from another machine.
+type remoteConn struct{ net.Conn }
+
+func (remoteConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1} }
+
+func TestCommandsAndMetricsTakeAPlainPasswordOnlyWithTheFlag(t *testing.T) {
+	password := access.NewSecret("a: #b")
+	path := filepath.Join(t.TempDir(), "cred")
+	require.NoError(t, client.Credentials{Login: "ann", Password: password}.Write(path))
+	for _, allowed := range []bool{true, false} {
+		c := nodeConfig(t, config.ConsoleOff)
+		c.PasswordsWithoutTLS, c.Founding.Login, c.Founding.Password = allowed, "ann", password
+		a := httpAccess{conf: c, broker: startReady(t, c).runningBroker}
+		b, err := a.broker()
+		require.NoError(t, err)
+		conn, ofCommand := client.Dial(t.Context(), "ferry://node", client.WithCredentials(path), client.WithFollowLeader(false),
+			client.WithDialer(func(context.Context, string) (net.Conn, error) {
+				ours, theirs := transport.Pipe()
+				go func() {
+					if preface, err := transport.ReadPreface(theirs); err == nil {
+						b.Serve(remoteConn{theirs}, preface)
+					}
+				}()
+				return ours, nil
+			}))
+		r := httptest.NewRequest(http.MethodGet, "/metrics", nil)
+		r.SetBasicAuth("ann", password.Reveal())
+		p, ofMetrics := a.identify(r, broker.DoorHTTP)
+		if !allowed {
+			require.ErrorContains(t, ofCommand, "--passwords-without-tls")
+			require.ErrorContains(t, ofMetrics, "--passwords-without-tls")
+			continue
+		}
+		require.NoError(t, ofCommand)
+		require.NoError(t, ofMetrics)
+		require.Equal(t, []string{"ann", "ann"}, []string{conn.User(), p.User})
+		require.NoError(t, conn.Close())
+	}
+}
+
 func TestImportedUsersLogInAndLookOnlyWhereRabbitMQLetThem(t *testing.T) {
 	c := nodeConfig(t, config.ConsoleRead)
 	c.Definitions, c.Dev.Credentials = filepath.Join(t.TempDir(), "file"), filepath.Join(t.TempDir(), "cred")
@@ -78,13 +123,13 @@ func TestImportedUsersLogInAndLookOnlyWhereRabbitMQLetThem(t *testing.T) {
 		{"user":"app","vhost":"shop","read":".*"}, {"user":"keda","vhost":"shop","read":"^$"}, {"user":"ann","vhost":"shop","read":".*"}]}`), 0o600))
 	b, err := startReady(t, c).runningBroker()
 	require.NoError(t, err)
-	doors := []broker.Door{broker.DoorAMQP, broker.DoorManagement, broker.DoorConsole}
+	doors := []broker.Door{broker.DoorAMQP, broker.DoorManagement, broker.DoorHTTP, broker.DoorConsole, broker.DoorTCP}
 	for login, want := range map[string]struct {
 		doors int
 		look  []string
 	}{
-		"app": {1, nil}, "ferry-dev": {1, nil}, "keda": {2, []string{"vhost.shop.>"}},
-		"ann": {3, []string{"vhost.shop.>"}}, "boss": {3, []string{"/>", "vhost.shop.>"}},
+		"app": {1, nil}, "ferry-dev": {1, nil}, "keda": {3, []string{"vhost.shop.>"}},
+		"ann": {5, []string{"vhost.shop.>"}}, "boss": {5, []string{"/>", "vhost.shop.>"}},
 	} {
 		t.Run(login, func(t *testing.T) {
 			u := b.Rules().User(b.Rules().Password(login).User)

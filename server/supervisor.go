@@ -110,7 +110,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 		return nil, errors.Join(err, s.leaveFolder())
 	}
 	var first *node
-	if s.api, err = startAPI(from.access, s, setup.done, sec, s.budget, version, s.base, s.log); err == nil {
+	if s.api, err = startAPI(from.access, s, from.web, setup.done, sec, s.budget, version, s.base, s.log); err == nil {
 		s.amqp, err = startAMQP(from.access, setup.done, sec, s.budget, version, s.base)
 	}
 	if err == nil {

@@ -23,8 +23,8 @@ type Hello struct {
 	FrameMax    uint32 // largest payload that the client accepts, in bytes
 	HeartbeatMs uint32 // proposal of the client; HelloOK has the actual value
 	TLS         bool   // refuse the client with CodeUnsupported unless the connection is encrypted
-	Auth        string // AuthToken, or "" for a certificate or no credentials
-	AuthData    []byte // the token
+	Auth        string // AuthToken, AuthPassword, or "" for a certificate or no credentials
+	AuthData    []byte // the token, or the name and the password
 	Compression string `body:"required"` // reserved: any value except "" is refused
 
 	// Added later:

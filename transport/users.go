@@ -3,6 +3,9 @@ package transport
 // AuthToken is the value of Hello.Auth for a token in Hello.AuthData.
 const AuthToken = "token"
 
+// AuthPassword is the value of Hello.Auth for a login name, a zero byte and a password in Hello.AuthData.
+const AuthPassword = "password"
+
 // Kinds of Query and Control for the users of a cluster, with the types of the bodies.
 const (
 	QueryAccess = "access" // -> AccessDocument

@@ -47,6 +47,18 @@ type Door interface {
 	Refuse(w http.ResponseWriter, r *http.Request, err error)
 }
 
+// WebDoor is a door for browsers. It gets requests with the header Origin, and must itself refuse those that a
+// foreign website has caused.
+type WebDoor interface {
+	Door
+	ChecksOrigin()
+}
+
+// FromAWS reports whether a request is from an SQS client, whose endpoint may have any path, such as /api/sqs.
+func FromAWS(r *http.Request) bool {
+	return r.Header.Get("X-Amz-Target") != "" || r.Header.Get("X-Amz-Date") != ""
+}
+
 // Node is the node of a port. Its errors are those of the client, or a *Problem.
 type Node interface {
 	// Login returns the user of a request's token or certificate, or the anonymous user.
@@ -167,7 +179,7 @@ func (p *Port) serve(w http.ResponseWriter, hr *http.Request) {
 		d.Refuse(answer, hr, errNoConnection)
 		return
 	}
-	if err := p.admit(hr); err != nil {
+	if err := p.admit(hr, d); err != nil {
 		d.Refuse(answer, hr, err)
 		return
 	}
@@ -192,13 +204,13 @@ func (p *Port) baseURL(r *http.Request) string {
 	return "http://" + r.Host
 }
 
-// admit returns why no door may get a request, or nil.
-func (p *Port) admit(r *http.Request) error {
-	switch {
+// admit returns why a door may not get a request, or nil.
+func (p *Port) admit(r *http.Request, d Door) error {
+	switch _, web := d.(WebDoor); {
 	case p.o.RequireTLS && r.TLS == nil:
 		// No redirect: a program would follow it, and go on sending its token in plain text first.
 		return Problemf(api.CodeDenied, "this node requires TLS: use https://%s", r.Host)
-	case len(r.Header["Origin"]) > 0:
+	case len(r.Header["Origin"]) > 0 && !web:
 		return Problemf(api.CodeDenied, "requests with the header Origin are refused, so that no website can use a browser to reach this port")
 	case len(r.Header) > headersMax:
 		return Problemf(api.CodeTooLarge, "a request has at most %d headers", headersMax)

@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"html"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -38,7 +37,7 @@ type Options struct {
 	Rules   func() *access.Rules // of the node; for its virtual hosts and policies
 	Memory  *budget.Pool         // for the samples from which rates are computed
 	AMQP    string               // the address on which the node serves AMQP; without a port: none
-	Console string               // the URL of the node's web console; likewise
+	Console string               // the path of the web console on this port; "": none
 	Logger  *slog.Logger         // for the messages that a change of policies deletes
 
 	Node      Node     // for health checks
@@ -60,10 +59,9 @@ func New(o Options) *Door {
 // Name returns the name of the door in lists, metrics and the audit log.
 func (*Door) Name() string { return "management" }
 
-// Owns reports whether a request is for this door. The endpoint of an SQS client may be a path such as /api/sqs.
+// Owns reports whether a request is for this door.
 func (*Door) Owns(r *http.Request) bool {
-	sqs := r.Header.Get("X-Amz-Target") != "" || r.Header.Get("X-Amz-Date") != ""
-	return !sqs && (strings.HasPrefix(r.URL.Path, prefix) || isProbe(r))
+	return !door.FromAWS(r) && (strings.HasPrefix(r.URL.Path, prefix) || isProbe(r))
 }
 
 // Serve answers a request.
@@ -72,22 +70,24 @@ func (d *Door) Serve(w http.ResponseWriter, r *door.Request) {
 		return
 	}
 	if r.HTTP.URL.Path == "/" {
-		d.welcome(w, r.HTTP)
+		d.welcome(w)
 	} else if err := d.serve(w, r); err != nil {
 		d.Refuse(w, r.HTTP, err)
 	}
 }
 
-// welcome answers where people and health checks expect RabbitMQ's web page. It does not redirect, because a
-// container need not publish the port of the console.
-func (d *Door) welcome(w http.ResponseWriter, r *http.Request) {
+// welcome answers where people and health checks expect RabbitMQ's web page. The page itself sends a browser to
+// the console: a health check would follow a redirect, and fail at the login.
+func (d *Door) welcome(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	page := "<!doctype html><title>FerryMQ</title><h1>FerryMQ</h1>\n<p>This port serves the HTTP API, SQS, and RabbitMQ's management API.\n"
-	if u, err := url.Parse(d.o.Console); err == nil && u.Port() != "" {
-		u.Host = net.JoinHostPort((&url.URL{Host: r.Host}).Hostname(), u.Port())
-		page += fmt.Sprintf("<p>The <a href=\"%s\">web console</a> is on port %s.\n", html.EscapeString(u.String()), u.Port())
+	page := "<!doctype html><title>FerryMQ</title>\n"
+	if d.o.Console != "" {
+		page += fmt.Sprintf(`<meta http-equiv="refresh" content="0; url=%s"><a href="%[1]s">Open the web console</a>`, html.EscapeString(d.o.Console))
+	} else {
+		page += "<h1>FerryMQ</h1>\n<p>This port serves the HTTP API, SQS, and RabbitMQ's management API.\n" +
+			"<p>For the web console, start the node with --console read or --console write, and with the same host in --http and --api."
 	}
-	_, _ = fmt.Fprint(w, page) // the caller has left
+	_, _ = fmt.Fprintln(w, page) // the caller has left
 }
 
 // call is a request that has passed the login.
@@ -156,7 +156,11 @@ func (c *call) readBody(into any) error {
 	if err != nil || len(bytes.TrimSpace(data)) == 0 {
 		return err
 	}
-	err = json.Unmarshal(data, into)
+	return decodeBody(data, into)
+}
+
+func decodeBody(data []byte, into any) error {
+	err := json.Unmarshal(data, into)
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return door.Invalid("%s cannot be a JSON %.40s", strings.TrimSuffix("body."+e.Field, "."), e.Value)
 	} else if err != nil {

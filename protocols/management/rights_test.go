@@ -80,6 +80,9 @@ func TestEveryRouteWorksWithExactlyTheRightsInTheManual(t *testing.T) {
 			kind, _, _ := strings.Cut(path, "/")
 			request += cmp.Or(map[string]string{"users": userBody(""), "permissions": permitsAll}[kind], somePolicy)
 		}
+		if strings.HasSuffix(route, "/publish") || strings.HasSuffix(route, "/get") {
+			request += ` {"routing_key": "K", "payload": "", "ackmode": "ack_requeue_true"}`
+		}
 		port := node.URL[strings.LastIndex(node.URL, ":")+1:]
 		request = strings.NewReplacer("port-listener/N", "port-listener/"+port, "protocol-listener/N", "protocol-listener/http").Replace(request)
 		sendWith := func(rights []need) answer {

@@ -19,7 +19,7 @@ const (
 
 type route struct {
 	pattern string // the method, and the path behind prefix; a word in braces stands for one segment
-	bytes   int
+	bytes   int    // 0: it reserves for its messages
 	serve   func(*call) error
 }
 
@@ -55,12 +55,14 @@ var routes = []route{
 	{"PUT queues/{vhost}/{queue}", small, putQueue},
 	{"DELETE queues/{vhost}/{queue}", small, deleteQueue},
 	{"DELETE queues/{vhost}/{queue}/contents", small, purgeQueue},
+	{"POST queues/{vhost}/{queue}/get", 0, getMessages},
 
 	{"GET exchanges", large, listing(addExchanges)},
 	{"GET exchanges/{vhost}", large, listing(addExchanges)},
 	{"GET exchanges/{vhost}/{exchange}", small, showExchange},
 	{"PUT exchanges/{vhost}/{exchange}", small, putExchange},
 	{"DELETE exchanges/{vhost}/{exchange}", small, deleteExchange},
+	{"POST exchanges/{vhost}/{exchange}/publish", 0, publish},
 
 	{"GET bindings", large, listing(addBindings)},
 	{"GET bindings/{vhost}", large, listing(addBindings)},
@@ -99,15 +101,13 @@ var routes = []route{
 	{"DELETE operator-policies/{vhost}/{name}", large, operatorPolicies.delete},
 }
 
-// instead has the advice for a route that is refused, by its first or last segment.
+// instead has the advice for a route that is refused, by its first segment.
 var instead = map[string]string{
 	"users":             "use ferry user add, ferry user password or ferry user list",
 	"permissions":       "use ferry user grant or ferry user list",
 	"topic-permissions": "rights are for whole exchanges: use ferry user grant",
 	"user-limits":       "use ferry user limit",
 	"vhost-limits":      "limits are for users: use ferry user limit",
-	"publish":           "use ferry publish or ferry exchange publish",
-	"get":               "use ferry message browse, or ferry consume, which removes the messages permanently",
 	"connections":       "use ferry connection list or ferry connection close",
 	"channels":          "use ferry connection list or ferry consumer list",
 	"consumers":         "use ferry consumer list",
@@ -131,7 +131,7 @@ func find(method, escapedPath string) (*route, map[string]string, error) {
 		}
 	}
 	first, _, _ := strings.Cut(request[len(method)+1:], "/")
-	advice := cmp.Or(instead[first], instead[request[strings.LastIndex(request, "/")+1:]], "see ferry help")
+	advice := cmp.Or(instead[first], "see ferry help")
 	return nil, nil, door.Invalid("FerryMQ does not serve %.10s %.200s: %s", method, escapedPath, advice)
 }
 

@@ -268,8 +268,6 @@ func TestARefusalNamesItsCauseOrTheCommandToUse(t *testing.T) {
 	for _, r := range [][2]string{
 		{"POST users/bulk-delete", "ferry user add"},
 		{"DELETE topic-permissions/%2F/a", "ferry user grant"},
-		{"POST exchanges/%2F/amq.default/publish", "ferry publish"},
-		{"POST queues/%2F/q/get", "ferry consume"},
 		{"GET channels", "ferry connection list"},
 		{"PUT parameters/shovel/%2F/s", "no shovels"},
 		{"POST definitions", "ferry apply"},
@@ -307,9 +305,15 @@ func TestAWebsiteCanNeitherChangeNorReadThroughABrowser(t *testing.T) {
 }
 
 func TestTheRootLeadsToTheConsoleAndSQSKeepsItsPaths(t *testing.T) {
-	c, n := start(t)
-	require.Contains(t, c.get("/").text, `href="http://`+n.Config.HTTP+`/console/"`)
+	c, _ := start(t)
 	c.user = ""
+	require.Contains(t, c.get("/").text, `url=/console/"`)
+	c.want(201, "PUT queues/%2F/orders")
+	require.Contains(t, c.get("/console/queues/orders").text, "orders")
+	c.want(403, "GET /console/", "Host", "site.example")
+	c.want(403, "POST /console/login", "Origin", "https://site.example")
+	c.want(400, "POST /console/login", "Origin", c.node.URL)
+	c.want(200, "POST /console/ {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 	require.Contains(t, c.want(200, "POST / Action=ListQueues", "Content-Type", "application/x-www-form-urlencoded").text, "ListQueuesResponse")
 	c.want(200, "POST /api/sqs {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 }

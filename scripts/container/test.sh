@@ -124,6 +124,7 @@ prints 200 status_of -u guest:guest "$api/api/vhosts/my.app"
 prints 401 status_of -u guest:wrong "$api/api/vhosts/my.app"
 prints 401 status_of "$api/v1/queues"
 prints 'type="password"' curl -sL --noproxy '*' -m 20 "http://$(docker port "$project" 7702)/"
+prints 'type="password"' curl -s --noproxy '*' -m 20 "$api/console/"
 echo "$target: a user in the environment closes a container"
 
 docker rm -fv "$project" >/dev/null

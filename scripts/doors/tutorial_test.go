@@ -74,7 +74,8 @@ type terminal struct {
 	prompts  int
 }
 
-func openTerminal(t *testing.T, dir string) *terminal {
+// openTerminal starts a shell, through the command in launcher if there is one.
+func openTerminal(t *testing.T, dir string, launcher ...string) *terminal {
 	bin := t.TempDir()
 	require.NoError(t, os.Symlink(nodestest.Binary(t), filepath.Join(bin, "ferry")))
 	require.NoError(t, os.Symlink(python, filepath.Join(bin, "python3")))
@@ -84,7 +85,8 @@ func openTerminal(t *testing.T, dir string) *terminal {
 	require.NoError(t, err)
 	t.Cleanup(func() { keyboard.Close() })
 	env := []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "FOLDER=" + dir}
-	shell := &terminal{program: start(t, env, "bash", "-e", pipe), keyboard: keyboard}
+	command := append(launcher, "bash", "-e", pipe)
+	shell := &terminal{program: start(t, env, command[0], command[1:]...), keyboard: keyboard}
 	shell.run(t, `trap 'kill -9 -$$' EXIT; cd "$FOLDER"`)
 	return shell
 }

@@ -66,8 +66,9 @@ type User struct {
 	RabbitMQ *Account `json:"rabbitmq,omitempty"`
 }
 
-// Account has the tags and permissions of RabbitMQ from which the rights of a user were translated. It gives no
-// right: the management API shows it to tools, which compare it with what they wrote. It needs machine version 5.
+// Account has the tags and permissions of RabbitMQ from which the rights of a user were translated. The management
+// API shows it to tools, which compare it with what they wrote. It gives no right, except that a tag can show all
+// connections. It needs machine version 5.
 type Account struct {
 	Tags        []string     `json:"tags,omitempty"`
 	Permissions []Permission `json:"permissions,omitempty"`

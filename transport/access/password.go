@@ -66,8 +66,8 @@ type Scope uint8
 
 // The scopes, from the widest.
 const (
-	ScopeAll        Scope = iota // AMQP, the management API and the console
-	ScopeManagement              // AMQP and the management API
+	ScopeAll        Scope = iota // also the console and the native protocol
+	ScopeManagement              // AMQP, the management API and metrics
 	ScopeAMQP
 )
 

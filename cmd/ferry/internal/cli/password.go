@@ -21,9 +21,10 @@ import (
 func (a *app) userPassword() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "password USER",
-		Short: "Set or remove a user's password for AMQP, the management API and the console",
+		Short: "Set or remove a user's password",
 		Long: "Set a user's password, which is read from standard input. It works for AMQP, RabbitMQ's\n" +
-			"management API and the web console. The connections of the old password end within 2 s.\n\n" +
+			"management API, the web console, metrics, and in a credentials file. The connections of the\n" +
+			"old password end within 2 s.\n\n" +
 			"A user can have several login names, each with its own password. They may be names that no\n" +
 			"user can have, such as admin or svc.orders.",
 		Example: "  ferry user password billing\n  ferry user password ops --login admin < password.txt\n  ferry user password billing --remove",
