@@ -213,6 +213,10 @@ func rightsRows(t *testing.T) []rightsRow {
 			return s.passwords(t)
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
+			s.g.raise(access.VersionParts)
+			return transport.Control{Kind: transport.ControlSetUsers, Body: s.passwords(t).Body}
+		}},
+		{transport.OpControl, "admin", func(s scene) payload {
 			var list transport.ConnectionList
 			s.root.ask(transport.Query{Kind: transport.QueryConnections, Name: "root"}, &list)
 			return transport.Control{Kind: "close-connection", Node: "a", Body: transport.ConnectionClose{Number: list.Connections[0].Number}.AppendTo(nil)}
