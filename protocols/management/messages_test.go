@@ -48,7 +48,6 @@ func TestAWrongPublishOrGetNamesItsCause(t *testing.T) {
 		"JSON object":       publish + `, "properties": 1}`,
 		"priority":          publish + `, "properties": {"priority": 256}}`,
 		"message_id":        publish + `, "properties": {"message_id": "` + long + `"}}`,
-		"255":               publish + `, "routing_key": "` + long + `"}`,
 		"expiration":        publish + `, "properties": {"expiration": "soon"}}`,
 		"user_id":           publish + `, "properties": {"user_id": "other"}}`,
 		"ackmode":           get + `{}`,
@@ -57,6 +56,7 @@ func TestAWrongPublishOrGetNamesItsCause(t *testing.T) {
 	} {
 		require.Contains(t, c.want(400, request).at("reason"), cause)
 	}
+	c.want(413, publish+`, "routing_key": "`+long+`"}`)
 	c.want(404, `POST exchanges/%2F/none/publish {"routing_key": "", "payload": ""}`)
 	c.want(404, `POST queues/%2F/none/get {"ackmode": "ack_requeue_true"}`)
 	c.want(200, publish+"}")

@@ -313,7 +313,7 @@ func TestTheRootLeadsToTheConsoleAndSQSKeepsItsPaths(t *testing.T) {
 	c.want(403, "GET /console/", "Host", "site.example")
 	c.want(403, "POST /console/login", "Origin", "https://site.example")
 	c.want(400, "POST /console/login", "Origin", c.node.URL)
-	c.want(200, "POST /console/ {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
+	c.want(200, "POST /console/sqs {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 	require.Contains(t, c.want(200, "POST / Action=ListQueues", "Content-Type", "application/x-www-form-urlencoded").text, "ListQueuesResponse")
 	c.want(200, "POST /api/sqs {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 }
