@@ -140,6 +140,9 @@ func (b *Broker) VerifyLogin(login access.Secret, remote string) (access.Princip
 		return access.Principal{}, err
 	}
 	p, err := rules.VerifyLogin(login, time.Now())
+	if err == nil && rules.ByPassword(p) { // its scope may have changed since the login
+		err = checkScope(rules.Password(rules.LoginName(p)), DoorConsole)
+	}
 	if err != nil {
 		b.LoginFailed("", DoorConsole, remote, err)
 	}

@@ -28,7 +28,7 @@ func (in *intake) policyOf(name string, labels []api.Label, isExchange bool) pol
 }
 
 // escapes returns command.QueueCreate.Escapes. The default vhost also has the queues of Go, HTTP and SQS
-// programs, to which no policy applies. These programs cannot log in with a password.
+// programs, to which no policy applies. A login with a password does not count as such a program.
 func (in *intake) escapes(queue string, labels []api.Label) string {
 	r := in.c.rights
 	if r.user.Admin || len(r.rules.Extras().Policies) == 0 || !r.may(access.Declare, queue) || in.require(command.VersionEnforcedPolicies, "a policy") != nil {

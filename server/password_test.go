@@ -66,10 +66,13 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 	_, err = consoleUsers{a}.Identify(r, ofToken)
 	require.ErrorIs(t, err, errPlainToken)
 
-	setPasswords()
-	for _, login := range logins {
-		_, err := login()
-		require.Error(t, err)
+	stored.Scope = access.ScopeAMQP // as for a user who loses its tags
+	for _, left := range [][]access.Password{{stored}, nil} {
+		setPasswords(left...)
+		for _, login := range logins {
+			_, err := login()
+			require.Error(t, err)
+		}
 	}
 }
 
