@@ -34,6 +34,9 @@ func TestAScriptGetsWhatItHasPublished(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []byte{255, 0}, d.Body)
 	c.want(200, get+`{"ackmode": "ack_requeue_true"}`).has(`{"#": 0}`)
+
+	c.want(200, `POST exchanges/shop//publish {"routing_key": "q:1", "payload": "no name"}`).has(`{"routed": true}`)
+	c.want(200, get+`{"ackmode": "ack_requeue_true"}`).has(`{"0.payload": "no name"}`)
 }
 
 func TestAWrongPublishOrGetNamesItsCause(t *testing.T) {

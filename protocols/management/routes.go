@@ -143,6 +143,8 @@ func (r *route) match(request string) (map[string]string, bool) {
 		switch got, err := url.PathUnescape(escaped); {
 		case err == nil && got != "" && want[0] == '{':
 			path[want[1:len(want)-1]] = got
+		case escaped == "" && want == "{exchange}" && request == "publish": // many scripts give its real, empty name
+			path["exchange"] = defaultExchange
 		case want != escaped:
 			return nil, false
 		}
