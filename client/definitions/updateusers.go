@@ -142,7 +142,7 @@ func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extr
 	}
 	if !p.o.Force {
 		var harm string // force permits both, so the user must see both
-		if hasAdministrator(*d, x) && !hasAdministrator(next, &scoped) {
+		if guard.HasRemoteAdministrator(*d, x.Passwords) && !guard.HasRemoteAdministrator(next, scoped.Passwords) {
 			harm = "it is the last administrator\n"
 		}
 		stops, unchecked, err := guard.Stops(ctx, p.conn, d.Encode(), &next)
@@ -155,14 +155,6 @@ func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extr
 	}
 	*d, *x = next, scoped
 	return nil
-}
-
-// hasAdministrator does not count the users that nodes add for the commands on their own machines.
-func hasAdministrator(d access.Document, x *access.Extras) bool {
-	d.Users = slices.DeleteFunc(slices.Clone(d.Users), func(u access.User) bool {
-		return u.Name == access.DevUser || strings.HasPrefix(u.Name, access.NodeUserPrefix)
-	})
-	return guard.HasAdministrator(&d, x.Passwords)
 }
 
 // storeUsers makes all updates in one operation.

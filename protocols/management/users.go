@@ -148,15 +148,16 @@ func showPermission(c *call) error {
 func (c *call) changeAccounts(change func(accounts) (notes []string, _ error)) error {
 	var notes []string
 	_, err := c.conn.ChangeExtras(c.Context(), func(d *access.Document, x *access.Extras) (err error) {
-		before, guarded := d.Encode(), guard.HasAdministrator(d, x.Passwords) && c.user() != access.AdminUser
+		before, hadAny, hadRemote := d.Encode(), guard.HasAdministrator(d, x.Passwords), guard.HasRemoteAdministrator(*d, x.Passwords)
 		if notes, err = change(c.accountsOf(d, x)); err != nil {
 			return err
 		}
 		if err := d.Validate(); err != nil {
 			return door.Invalid("%v", err)
 		}
-		if guarded && !guard.HasAdministrator(d, x.Passwords) {
-			return door.Invalid("only a certificate could administer the cluster afterwards: first add another administrator")
+		locksOut := hadAny && !guard.HasAdministrator(d, x.Passwords) || hadRemote && !guard.HasRemoteAdministrator(*d, x.Passwords)
+		if locksOut && c.user() != access.AdminUser {
+			return door.Invalid("this is the last administrator: first give another user the tag administrator, and .* in every vhost")
 		}
 		stops, note, err := guard.Stops(c.Context(), c.conn, before, d)
 		if stops != "" {

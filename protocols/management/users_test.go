@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -67,8 +68,16 @@ func TestUsersAndPermissionsReadBackAsTheyWereWritten(t *testing.T) {
 }
 
 func TestAChangeOfUsersStopsNoBindingAndKeepsAnAdministrator(t *testing.T) {
-	c, _ := start(t)
+	c, n := start(t)
 	c.want(400, "DELETE users/guest")
+	_, err := n.Conn.ChangeAccess(t.Context(), func(d *access.Document) error {
+		for _, name := range []string{access.DevUser, access.NodeUserPrefix + "a"} { // no tool has their tokens
+			token, _ := access.NewToken(name, time.Now(), time.Time{})
+			d.Users = append(d.Users, access.User{Name: name, Admin: true, Tokens: []access.Token{token}})
+		}
+		return nil
+	})
+	require.NoError(t, err)
 	c.want(201, "PUT users/svc.app"+userBody("management"))
 	c.want(201, "PUT permissions/%2F/svc.app"+permits("", ".*", ".*"))
 	c.want(201, "PUT queues/%2F/q")

@@ -29,6 +29,15 @@ func HasAdministrator(d *access.Document, passwords []access.Password) bool {
 	})
 }
 
+// HasRemoteAdministrator is like HasAdministrator, but does not count the users that nodes add for the commands
+// on their own machines.
+func HasRemoteAdministrator(d access.Document, passwords []access.Password) bool {
+	d.Users = slices.DeleteFunc(slices.Clone(d.Users), func(u access.User) bool {
+		return u.Name == access.DevUser || strings.HasPrefix(u.Name, access.NodeUserPrefix)
+	})
+	return HasAdministrator(&d, passwords)
+}
+
 // Stops returns lines that name the subscriptions, dead-letter targets, bindings and schedules that a change
 // of the users would stop, or "". before is the encoded document. A shard that does not answer must not prevent
 // a revocation, so it only gives a note.
