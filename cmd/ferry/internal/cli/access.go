@@ -43,14 +43,22 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 	var old access.Document
 	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
 		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
-			guarded := guard.HasAdministrator(d, nil) && !a.forceAccess && conn.User() != access.AdminUser
+			var passwords []access.Password
+			if !guard.HasAdministrator(d, nil) { // else a token must remain: older nodes accept no password from ferry
+				stored, err := conn.Access(ctx)
+				if err != nil {
+					return err
+				}
+				passwords = stored.Extras.Passwords
+			}
+			guarded := guard.HasAdministrator(d, passwords) && !a.forceAccess && conn.User() != access.AdminUser
 			before := d.Encode()
 			old.Users = slices.Clone(d.Users)
 			if err := change(d); err != nil {
 				return err
 			}
 			var lockout, stops error // --force permits both, so the user must see both
-			if guarded && !guard.HasAdministrator(d, nil) {
+			if guarded && !guard.HasAdministrator(d, passwords) {
 				lockout = fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
 					"use admin.cred, first add a user with --admin, or give --force", client.ErrInUse)
 			}

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -51,4 +53,18 @@ func TestANewPasswordKeepsTheScopeOfItsLogin(t *testing.T) {
 		require.NoError(t, changePassword(&x, &access.Password{Login: login, User: "app", Hash: "new"}))
 		require.Equal(t, &access.Password{Login: login, User: "app", Hash: "new", Scope: want}, x.Password(login))
 	}
+}
+
+func TestTheLastAdministratorStaysIfItHasOnlyAPassword(t *testing.T) {
+	n, path := doortest.Start(t), filepath.Join(t.TempDir(), "cred")
+	require.NoError(t, client.Credentials{Login: "ops", Password: access.NewSecret("secret")}.Write(path))
+	run := func(line string, more ...string) string {
+		r := ferry(t, nil, "secret", append(strings.Fields(line), append(more, "--url", n.NativeURL)...)...)
+		return r.out + r.err
+	}
+	require.Contains(t, run("user add ops --no-token --admin"), "added")
+	require.Contains(t, run("user password ops"), "login ops set")
+	require.Contains(t, run("user remove anonymous --force --credentials", path), "removed")
+	require.Contains(t, run("user revoke ops --admin --credentials", path), "only a certificate")
+	require.Contains(t, run("user remove ops --credentials", path), "only a certificate")
 }
