@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -67,4 +68,14 @@ func TestTheLastAdministratorStaysIfItHasOnlyAPassword(t *testing.T) {
 	require.Contains(t, run("user remove anonymous --force --credentials", path), "removed")
 	require.Contains(t, run("user revoke ops --admin --credentials", path), "only a certificate")
 	require.Contains(t, run("user remove ops --credentials", path), "only a certificate")
+}
+
+func TestAPermissionDoesNotGiveBackARevokedAdmin(t *testing.T) {
+	u := &access.User{Name: "ops", Admin: true, RabbitMQ: &access.Account{Tags: []string{"administrator", "own"}}}
+	require.NoError(t, revoke(u, &access.User{Admin: true}))
+	a := permission.Account{User: u, Vhosts: []string{"/"}}
+	_, err := a.SetPermission("/", &access.Permission{Vhost: "/", Configure: ".*", Write: ".*", Read: ".*"})
+	require.NoError(t, err)
+	require.False(t, u.Admin)
+	require.Equal(t, []string{"own"}, a.Tags())
 }

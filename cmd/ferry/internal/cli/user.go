@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -213,6 +214,9 @@ func revoke(u, rights *access.User) error {
 	var missing access.User
 	had := orNone(rightsText(u))
 	missing.Admin, u.Admin = rights.Admin && !u.Admin, u.Admin && !rights.Admin
+	if rights.Admin && u.RabbitMQ != nil { // else the next permission from the management API could give it back
+		u.RabbitMQ.Tags = except(u.RabbitMQ.Tags, []string{permission.Administrator})
+	}
 	for i, list := range u.Lists() {
 		taken := rights.Patterns(access.NameVerbs[i])
 		*missing.Lists()[i], *list = except(taken, *list), except(*list, taken)
