@@ -17,7 +17,7 @@ func TestAScriptGetsWhatItHasPublished(t *testing.T) {
 		publish = `POST exchanges/shop/amq.default/publish {"routing_key": "q:1", `
 		get     = `POST queues/shop/q:1/get `
 		text    = `"é\"\\\n\u0000"`
-		given   = `{"delivery_mode": 2, "priority": 0, "timestamp": 5, "user_id": "guest", "reply_to": "r", "headers": {"n": 1, "list": ["a"]}}`
+		given   = `{"delivery_mode": 2, "priority": 5, "timestamp": 0, "user_id": "guest", "reply_to": "r", "headers": {"n": 1, "list": ["a"]}}`
 	)
 	c.want(200, publish+`"payload": `+text+`, "properties": `+given+`}`).has(`{"routed": true}`)
 	c.want(200, publish+`"payload": "/wA=", "payload_encoding": "base64", "properties": []}`)
