@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/guard"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -48,7 +49,13 @@ func (a *app) userPassword() *cobra.Command {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			_, err := conn.ChangeExtras(ctx, func(d *access.Document, x *access.Extras) error {
 				p.Login = *login
-				return ofUser(p.User, func(*access.User) error { return changePassword(x, &p) })(d)
+				guarded := guard.HasAdministrator(d, x.Passwords) && conn.User() != access.AdminUser
+				err := ofUser(p.User, func(*access.User) error { return changePassword(x, &p) })(d)
+				if err == nil && guarded && !guard.HasAdministrator(d, x.Passwords) {
+					return fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
+						"use admin.cred, or first add a user with --admin", client.ErrInUse)
+				}
+				return err
 			})
 			if err != nil {
 				return err

@@ -67,6 +67,7 @@ func TestTheLastAdministratorStaysIfItHasOnlyAPassword(t *testing.T) {
 	require.Contains(t, run("user password ops"), "login ops set")
 	require.Contains(t, run("user remove anonymous --force --credentials", path), "removed")
 	require.Contains(t, run("user revoke ops --admin --credentials", path), "only a certificate")
+	require.Contains(t, run("user password ops --remove --credentials", path), "only a certificate")
 	require.Contains(t, run("user remove ops --credentials", path), "only a certificate")
 }
 
