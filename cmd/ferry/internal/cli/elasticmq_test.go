@@ -9,10 +9,12 @@ import (
 )
 
 func TestElasticMQsFileCountsWithoutOtherDefinitions(t *testing.T) {
-	r := foundingReader{env: func(string) string { return "" }, root: t.TempDir()}
-	require.Empty(t, r.read("", true).Definitions)
-	require.NoError(t, os.Mkdir(filepath.Join(r.root, "opt"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(r.root, elasticConf), nil, 0o600))
-	require.Equal(t, elasticConf, r.read("", true).Definitions)
-	require.Empty(t, r.read("/queues.yml", true).Definitions)
+	for _, elasticConf := range []string{"/opt/elasticmq.conf", "/etc/elasticmq/elasticmq.conf"} {
+		r := foundingReader{env: func(string) string { return "" }, root: t.TempDir()}
+		require.Empty(t, r.read("", true).Definitions)
+		require.NoError(t, os.MkdirAll(filepath.Join(r.root, filepath.Dir(elasticConf)), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(r.root, elasticConf), nil, 0o600))
+		require.Equal(t, elasticConf, r.read("", true).Definitions)
+		require.Empty(t, r.read("/queues.yml", true).Definitions)
+	}
 }
