@@ -130,6 +130,23 @@ func TestContainerNamesTheVariablesThatItIgnores(t *testing.T) {
 	require.NotContains(t, said.String(), "RABBITMQ_DEFAULT_PASS")
 }
 
+func TestContainerWarnsThatRabbitMQsClusterIsNotFormed(t *testing.T) {
+	for text, warns := range map[string]bool{
+		"cluster_formation.peer_discovery_backend = dns":      true,
+		"cluster_formation.classic_config.nodes.2 = rabbit@b": true,
+		"# cluster_formation.peer_discovery_backend = dns":    false,
+	} {
+		file := filepath.Join(t.TempDir(), "cluster.conf")
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+		env := service{containerVariable: "true", "RABBITMQ_CONFIG_FILE": file}
+		var said strings.Builder
+		var a app
+		a.Err, a.Env = &said, func(name string) (string, bool) { return env[name], env[name] != "" }
+		a.founding("", true)
+		require.Equal(t, warns, strings.Contains(said.String(), file+":1 forms no cluster"), text)
+	}
+}
+
 func TestGuestWithoutAPasswordHasRabbitMQs(t *testing.T) {
 	for _, s := range []service{{"RABBITMQ_DEFAULT_USER": "guest"}, {rabbitConf: "default_user = guest"}} {
 		f := s.founding(t)
