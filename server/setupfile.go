@@ -52,6 +52,12 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 		next.Entries = s.file.Hashes(last.Entries)
 	}
 	if next.File != last.File && !bytes.Equal(mark, s.digest[:]) {
+		if last.Matched { // this start may end halfway, and the next one may have the earlier file again
+			last.Matched = false
+			if err := s.storeApplied(last); err != nil {
+				return err
+			}
+		}
 		return s.applyEdits(ctx, conn, last.Entries, next)
 	}
 	ctx, cancel := context.WithTimeout(ctx, setupAgainLimit)
@@ -88,7 +94,11 @@ func (s *setup) applyEdits(ctx context.Context, conn *client.Conn, earlier defin
 		return nil
 	}
 	next.Matched, next.Entries = s.warnOfDifferences(ctx, conn) && maps.Equal(applied, next.Entries), applied
-	mark, _ := json.Marshal(next) // texts and a boolean
+	return s.storeApplied(next)
+}
+
+func (s *setup) storeApplied(f appliedFile) error {
+	mark, _ := json.Marshal(f) // texts and a boolean
 	if err := wholefile.Write(s.appliedMark(), mark, 0o600); !shortage.OfSpace(err) {
 		return err
 	}

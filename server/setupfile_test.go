@@ -3,6 +3,7 @@ package server_test
 import (
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -82,4 +83,33 @@ func TestNodeOfAClusterOnlyWarnsOfEdits(t *testing.T) {
 	defer n.Stop()
 	require.Contains(t, log, "--update-users")
 	require.Eventually(t, func() bool { return logInToShop(all[2], "shop:first") == nil }, time.Minute, 100*time.Millisecond)
+}
+
+func TestAnEditThatIsUndoneAfterACrashGetsAWarning(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	t.Parallel()
+	const file = `{"rabbit_version":"4.0.0","policies":[{"name":"p","pattern":"q","definition":{"max-length":%d}}]}`
+	c := setupConfig(t, "")
+	n, _ := startWith(t, c, fmt.Sprintf(file, 5))
+	n.end()
+
+	mark := filepath.Join(c.Data, "definitions-applied")
+	keepMark := func(_ []string, a slog.Attr) slog.Attr { // as a crash at this line leaves it
+		if a.Key == slog.MessageKey && a.Value.String() == "definitions applied" {
+			_ = os.Rename(mark, mark+".kept") // renaming it back fails otherwise
+		}
+		return a
+	}
+	c.Definitions = definitionsFile(t, fmt.Sprintf(file, 7))
+	s, err := server.Supervise(new(*c), slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: keepMark})), "test")
+	require.NoError(t, err)
+	n = setupNode{s, t}
+	t.Cleanup(n.end)
+	n.awaitReady().end()
+	require.NoError(t, os.Rename(mark+".kept", mark))
+
+	_, log := startWith(t, c, fmt.Sprintf(file, 5))
+	require.Contains(t, log, `differences="policy p`)
 }
