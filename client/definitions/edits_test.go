@@ -129,3 +129,16 @@ func TestEditsGiveAnOpenClusterNoUsers(t *testing.T) {
 	s.starts()(userFile(userEntry("u", ""), ".*"))
 	assert.Nil(t, s.users().User("u"))
 }
+
+func TestADryRunShowsChangedTagsAndPermissions(t *testing.T) {
+	t.Parallel()
+	s := site{t, doortest.StartSecure(t).Conn}
+	s.apply(definitions.Options{Users: true}, userFile(userEntry("u", `,"tags":"management"`), ".*"))
+	result, err := s.try(definitions.Options{UpdateUsers: true, DryRun: true}, userFile(userEntry("u", ""), "^.*"))
+	require.NoError(t, err)
+	require.Len(t, result.Changes, 1)
+	assert.Subset(t, result.Changes[0].Differences, []definitions.Difference{
+		{Key: "tags", From: "[management]"},
+		{Key: "permissions in /", From: `".*" ".*" ".*"`, To: `"^.*" "^.*" "^.*"`},
+	})
+}

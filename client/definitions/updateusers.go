@@ -110,8 +110,8 @@ func (u *userUpdate) over(old *access.User) access.User {
 
 func (u *userUpdate) differences(old access.User) (all []difference) {
 	if u.rights {
-		all = describeUser(&u.User)
-		for _, was := range describeUser(&rabbitmq.User{User: old, Login: u.Login}) {
+		all = append(describeUser(&u.User), describeAccount(u.RabbitMQ)...)
+		for _, was := range append(describeUser(&rabbitmq.User{User: old, Login: u.Login}), describeAccount(old.RabbitMQ)...) {
 			if i := slices.IndexFunc(all, func(d difference) bool { return d.Key == was.Key }); i >= 0 {
 				all[i].From = was.To
 			} else {
@@ -123,6 +123,18 @@ func (u *userUpdate) differences(old access.User) (all []difference) {
 		all = append(all, difference{Difference: Difference{kindPassword, hiddenName, "(that of the file)"}})
 	}
 	return slices.DeleteFunc(all, func(d difference) bool { return d.From == d.To })
+}
+
+// describeAccount returns the tags and permissions as they were written. An update may change only these.
+func describeAccount(a *access.Account) []difference {
+	if a == nil {
+		return nil
+	}
+	all := []difference{{Difference: Difference{Key: "tags", To: oneLine(listNode(a.Tags))}}}
+	for _, p := range a.Permissions {
+		all = append(all, difference{Difference: Difference{Key: "permissions in " + printable(p.Vhost), To: fmt.Sprintf("%q %q %q", p.Configure, p.Write, p.Read)}})
+	}
+	return all
 }
 
 // setRights gives users their rights, or changes nothing. It returns client.ErrInUse if that needs force.
