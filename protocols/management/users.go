@@ -279,6 +279,10 @@ func (c *call) setPermission(p *access.Permission) error {
 		if _, existed = a.Permission(c.vhost); !existed && p == nil {
 			return nil, errNotFound
 		}
+		// Terraform's examples give their own login a permission, and delete it before they delete the vhost.
+		if p == nil && a.Admin && a.Name != c.user() {
+			return nil, door.Invalid("user %s is an administrator, and so has all rights in every vhost: first remove the tag administrator", a.Name)
+		}
 		notes, err := a.SetPermission(c.vhost, p)
 		if err != nil {
 			return nil, door.Invalid("%v", err)

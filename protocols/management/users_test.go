@@ -90,6 +90,8 @@ func TestAChangeOfUsersStopsNoBindingAndKeepsAnAdministrator(t *testing.T) {
 	ops := tool{t, c.node, "ops", "secret"}
 	ops.want(403, "GET users")
 	c.want(201, "PUT permissions/%2F/ops"+permitsAll)
+	require.Contains(t, c.want(400, "DELETE permissions/%2F/ops").text, "remove the tag")
+	ops.want(204, "DELETE permissions/%2F/ops")
 	ops.want(204, "DELETE users/guest")
 	for _, request := range []string{"DELETE users/ops", `PUT users/ops {"tags": ""}`} {
 		require.Contains(t, ops.want(400, request).text, "administ")
@@ -118,18 +120,20 @@ func TestAProgramMayDoExactlyWhatItsPermissionsAllowInRabbitMQ(t *testing.T) {
 		}},
 		{"default", publish("")},
 		{"exchange", publish("a-x")},
-		{"bind", func(ch *amqp.Channel) bool {
-			return ch.QueueBind("a-q", "k", "a-x", false, nil) == nil && ch.QueueUnbind("a-q", "k", "a-x", nil) == nil
-		}},
+		{"bind", func(ch *amqp.Channel) bool { return ch.QueueBind("a-q", "k", "a-x", false, nil) == nil }},
+		{"unbind", func(ch *amqp.Channel) bool { return ch.QueueUnbind("a-q", "k", "a-x", nil) == nil }},
 		{"purge", func(ch *amqp.Channel) bool { return works(ch.QueuePurge("a-q", false)) }},
 	}
 	for i, want := range []struct{ permits, steps string }{
-		{permits("^a-.*", "^a-.*", "^a-.*"), " declare exchange bind purge"},
+		{permits("^a-.*", "^a-.*", "^a-.*"), " declare exchange bind unbind purge"},
 		{permits("^b-.*", "^b-.*", "^b-.*"), ""},
 		{permits("", `^amq\.default$`, ""), " default"},
 		{permits(".*", ".*", "^$"), " declare default exchange"},
-		{permits("^$", ".*", ".*"), " default exchange bind purge"},
+		{permits("^$", ".*", ".*"), " default exchange bind unbind purge"},
 		{permits("", "", ".*"), " purge"},
+		{permits(".*", "", ".*"), " declare purge"},
+		{permits("^a-q$", "^a-q$", "^a-q$"), " purge"},
+		{permits("^a-x$", "^a-x$", "^a-x$"), " exchange"},
 	} {
 		user, got := fmt.Sprint("u", i), ""
 		c.want(201, "PUT users/"+user+userBody(""))
