@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/door"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -22,22 +23,59 @@ func (c *call) ends() client.BindingFilter {
 
 func (c *call) destination() string { return cmp.Or(c.path["queue"], c.path["exchange"]) }
 
-// propertiesKey returns the text that tells a binding from the others between the same ends.
-func propertiesKey(b *client.Binding) string {
+// propertiesKey returns the text that tells a binding from the others between the same ends. imported is
+// the result of isImported.
+func propertiesKey(b *client.Binding, imported bool) string {
 	key := strings.ReplaceAll(url.QueryEscape(b.Key), "~", "%7E")
 	if len(b.Arguments) > 0 {
+		if hash := rabbitHash(b.Arguments); imported && hash != "" {
+			return key + "~" + hash
+		}
 		return fmt.Sprintf("%s~%.8x", key, sha256.Sum256(b.Arguments.Sorted()))
 	}
 	return cmp.Or(key, "~")
 }
 
-func (c *call) describeBinding(b *client.Binding, source, destination string) object {
+// isImported reports whether a binding has arguments, and its destination has declaration.BindingKeysLabel.
+func (c *call) isImported(b *client.Binding) (bool, error) {
+	if len(b.Arguments) == 0 || b.Destination == api.HiddenName {
+		return false, nil
+	}
+	labels, err := c.labelsOf(b.Destination, b.ToExchange)
+	return labels[declaration.BindingKeysLabel] != "", err
+}
+
+// end is a queue or exchange with its labels.
+type end struct {
+	native     string
+	isExchange bool
+	labels     map[string]string
+}
+
+// labelsOf returns the labels of an end of a binding. Consecutive bindings often have the same.
+func (c *call) labelsOf(native string, isExchange bool) (_ map[string]string, err error) {
+	var e client.ExchangeInfo
+	switch {
+	case c.lastEnd.native == native && c.lastEnd.isExchange == isExchange:
+		return c.lastEnd.labels, nil
+	case isExchange:
+		e, err = c.conn.Exchange(c.Context(), native)
+	default:
+		e.Labels, err = c.conn.QueueLabels(c.Context(), native)
+	}
+	if err == nil {
+		c.lastEnd = end{native, isExchange, e.Labels}
+	}
+	return e.Labels, err
+}
+
+func (c *call) describeBinding(b *client.Binding, imported bool, source, destination string) object {
 	kind := declaration.KindQueue
 	if b.ToExchange {
 		kind = declaration.KindExchange
 	}
 	return object{"vhost": c.vhostOf(b.Destination), "source": source, "destination": destination, "destination_type": kind,
-		"routing_key": b.Key, "arguments": b.Arguments, "properties_key": propertiesKey(b)}
+		"routing_key": b.Key, "arguments": b.Arguments, "properties_key": propertiesKey(b, imported)}
 }
 
 // bindingList adds bindings to a list.
@@ -92,7 +130,7 @@ func (l bindingList) addImplicit(q *client.QueueInfo) error {
 		return err
 	}
 	name, err := l.remember(q.Name, labels)
-	return cmp.Or(err, l.add("", func() any { return l.describeBinding(&client.Binding{Destination: q.Name, Key: name}, "", name) }))
+	return cmp.Or(err, l.add("", func() any { return l.describeBinding(&client.Binding{Destination: q.Name, Key: name}, false, "", name) }))
 }
 
 func (l bindingList) addBetween(f client.BindingFilter) error {
@@ -101,9 +139,10 @@ func (l bindingList) addBetween(f client.BindingFilter) error {
 			return err
 		}
 		source, sourceErr := l.original(b.Source, true)
+		imported, keyErr := l.isImported(&b.Binding)
 		destination, err := l.original(b.Destination, b.ToExchange)
-		if err = cmp.Or(sourceErr, err); err == nil {
-			err = l.add("", func() any { return l.describeBinding(&b.Binding, source, destination) })
+		if err = cmp.Or(sourceErr, keyErr, err); err == nil {
+			err = l.add("", func() any { return l.describeBinding(&b.Binding, imported, source, destination) })
 		}
 		if unlessGone(err) != nil {
 			return err
@@ -114,20 +153,17 @@ func (l bindingList) addBetween(f client.BindingFilter) error {
 
 // original returns the name by which programs know an end of a binding.
 func (l bindingList) original(native string, isExchange bool) (_ string, err error) {
-	var e client.ExchangeInfo
+	var labels map[string]string
 	switch name, known := l.originals[native]; {
 	case known:
 		return name, nil
-	case !vhost.IsHashed(native):
-	case isExchange:
-		e, err = l.conn.Exchange(l.Context(), native)
-	default:
-		e.Labels, err = l.conn.QueueLabels(l.Context(), native)
+	case vhost.IsHashed(native):
+		labels, err = l.labelsOf(native, isExchange)
 	}
 	if err != nil {
 		return "", err
 	}
-	return l.remember(native, e.Labels)
+	return l.remember(native, labels)
 }
 
 // remember returns an original name, and keeps it if finding it again would need a query.
@@ -156,18 +192,23 @@ func bind(c *call) error {
 	if err := c.conn.Bind(c.Context(), b); err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", url.PathEscape(c.destination())+"/"+url.QueryEscape(propertiesKey(&b)))
+	imported, err := c.isImported(&b)
+	if err != nil {
+		return err
+	}
+	c.w.Header().Set("Location", url.PathEscape(c.destination())+"/"+url.QueryEscape(propertiesKey(&b, imported)))
 	return c.done(true, nil)
 }
 
 // binding returns the binding that the path names. People also write its routing key without escapes.
+// Both hashes of its arguments find it.
 func (c *call) binding() (client.Binding, error) {
 	key := c.path["key"]
 	if plain, err := url.QueryUnescape(key); err == nil && !strings.Contains(key, "~") {
-		key = propertiesKey(&client.Binding{Key: plain})
+		key = propertiesKey(&client.Binding{Key: plain}, false)
 	}
 	for b, err := range c.conn.Bindings(c.Context(), c.ends()) {
-		if err != nil || propertiesKey(&b.Binding) == key {
+		if err != nil || propertiesKey(&b.Binding, false) == key || propertiesKey(&b.Binding, true) == key {
 			return b.Binding, err
 		}
 	}
@@ -176,7 +217,11 @@ func (c *call) binding() (client.Binding, error) {
 
 func showBinding(c *call) error {
 	b, err := c.binding()
-	return c.answer(c.describeBinding(&b, c.path["source"], c.destination()), err)
+	if err != nil {
+		return err
+	}
+	imported, err := c.isImported(&b)
+	return c.answer(c.describeBinding(&b, imported, c.path["source"], c.destination()), err)
 }
 
 func unbind(c *call) error {

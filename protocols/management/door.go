@@ -99,6 +99,8 @@ type call struct {
 	path  map[string]string // the variable segments
 	query url.Values
 	vhost vhost.Name // "": all
+
+	lastEnd end // see labelsOf
 }
 
 // object is a JSON object of an answer.

@@ -2,6 +2,7 @@ package management_test
 
 import (
 	"fmt"
+	"path"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -35,6 +36,39 @@ func TestAnImportedQueueReadsBackAsItWasExported(t *testing.T) {
 		// The first queue shows its type, like all that 0.4.0 has imported.
 		require.Equal(t, 1, importQueue(t, n.Conn, queueType+"0", queueType, `{}`))
 		c.get("queues/%2F/" + queueType + "0").has(`{"arguments": {}}`)
+	}
+}
+
+func TestOnlyTheDestinationsThatAnImportCreatesHaveRabbitMQsBindingKeys(t *testing.T) {
+	c, n := start(t)
+	const arguments, from = `{"x-match": "all", "k": "v"}`, "bindings/%2F/e/amq.headers/"
+	c.want(201, "PUT queues/%2F/old")
+	own := path.Base(c.want(201, "POST "+from+`q/old {"arguments": `+arguments+"}").Header.Get("Location"))
+	require.Regexp(t, "^~[0-9a-f]{16}$", own)
+	d, err := definitions.Read("export.json", fmt.Appendf(nil, `{"rabbit_version": "4.1.0",
+		"queues": [{"name": "old"}, {"name": "new"}], "exchanges": [{"name": "old", "type": "topic"}], "bindings": [
+		{%[1]s: "queue", "destination": "old"}, {%[1]s: "queue", "destination": "new"}, {%[1]s: "exchange", "destination": "old"}]}`,
+		`"source": "amq.headers", "arguments": `+arguments+`, "destination_type"`))
+	require.NoError(t, err)
+	for _, again := range []bool{false, true} {
+		result, err := definitions.Apply(t.Context(), n.Conn, d, definitions.Options{})
+		require.NoError(t, err)
+		require.Equal(t, again, len(result.Changes) == 0)
+	}
+	c.want(201, `PUT policies/%2F/p {"pattern": "^(old|new)$", "definition": {"max-length": 5, "alternate-exchange": "amq.fanout"}}`)
+	for to, key := range map[string]string{"q/old": own, "q/new": "~g-1wFg", "e/old": "~g-1wFg"} {
+		c.get(from + to).has(`{"#": 1, "0.properties_key": "` + key + `"}`)
+		c.want(204, "DELETE "+from+to+"/"+own)
+	}
+	for arguments, key := range map[string]string{ // from RabbitMQ 3.10
+		`{"x-match": "all", "k": "v"}`:                                    "~g-1wFg",
+		`{"": "", "twelve bytes": "more than two blocks, with ü and 11"}`: "~qv3VpA",
+		`{"a": true, "b": false}`:                                         "~GVbCmg",
+		`{"a": 0, "b": -5, "c": 134217727, "d": -134217728}`:              "~T1d4SQ",
+		`{"a": 134217728, "b": -134217729, "c": 9007199254740993}`:        "~SRhaCA",
+	} {
+		require.Equal(t, "new/"+key, c.want(201, "POST "+from+`q/new {"arguments": `+arguments+"}").Header.Get("Location"), arguments)
+		c.want(204, "DELETE "+from+"q/new/"+key)
 	}
 }
 
