@@ -35,7 +35,6 @@ type consumer struct {
 	noAck    bool
 	acksLate bool // its automatic acks may wait
 	prefetch int  // its own; 0: no limit
-	separate bool // see hasSeparatePrefetch
 	credit   *credit
 	stream   *client.Stream
 
@@ -43,6 +42,7 @@ type consumer struct {
 
 	// The mutex of the deliverer guards the rest.
 	state       consumerState
+	getsTasks   bool // see isCeleryTask
 	heldBack    []*client.Delivery
 	bodies      bodies
 	shedPlanned bool
@@ -94,7 +94,6 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 		start = startOf(&q)
 		c.acksLate = start == firstCredit && allowsLateAcks(&q) // a queue that drops needs all of the credit
 	}
-	c.separate = s.link.Product == pyAMQP && !c.noAck && s.hasSeparatePrefetch(ctx, c.from)
 	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), start)
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
@@ -125,15 +124,14 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	return nil
 }
 
-// hasSeparatePrefetch reports whether a consumer of py-amqp does not share a prefetch without the flag global.
-// Nameko reads replies from a temporary queue while its requests use the whole prefetch, so sharing would
-// deadlock it. Consumers of quorum queues never share a prefetch in RabbitMQ.
-func (s *consumers) hasSeparatePrefetch(ctx context.Context, from source) bool {
-	if from.quorum {
-		return true
-	}
-	q, err := s.link.Client.Queue(ctx, from.native)
-	return err != nil || q.Rules.Owned || q.Rules.AutoDelete || q.Rules.ExpiresAfterMs > 0
+// isCeleryTask reports whether a message is a task in a classic queue. Only their consumers share a prefetch
+// without the flag global. Other programs, such as Nameko, may wait for a reply while their requests use the
+// whole prefetch. Consumers of quorum queues never share a prefetch in RabbitMQ.
+func (c *consumer) isCeleryTask(m *client.Delivery) bool {
+	headers := table.HeadersOf(c.from.contentOf(&m.Message, m.Attempt, m.Failures).Properties)
+	_, task := headers.Get("task")
+	_, lang := headers.Get("lang")
+	return task && lang && !c.from.quorum
 }
 
 // sourceOf checks a basic.consume and returns its queue. For direct replies it creates one.
@@ -229,7 +227,7 @@ func (s *consumers) closed(c *consumer, why error) {
 }
 
 // qos serves basic.qos. As in RabbitMQ, a prefetch without the flag global is for each later consumer, and
-// removes that of the channel. For py-amqp it is for running consumers too, and they share it.
+// removes that of the channel. For py-amqp it is for running consumers too, and those of Celery's tasks share it.
 func (s *consumers) qos(ctx context.Context, m *frame.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return frame.Errorf(frame.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)

@@ -60,8 +60,9 @@ func TestConsume(t *testing.T) {
 		},
 		"a busy worker of py-amqp leaves its other queues to an idle one": func(t *testing.T, p *program) {
 			second := p.withQueue(".second", nil)
-			p.send("a")
-			second.send("x")
+			task := amqp.Table{"task": "work", "lang": "py"}
+			p.publish(amqp.Publishing{Headers: task, Body: []byte("a")})
+			second.publish(amqp.Publishing{Headers: task, Body: []byte("x")})
 			celery := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})
 			celery.must(celery.Qos(1, 0, false))
 			celery.expect(celery.consume(p.queue, "", false), "a")
@@ -72,7 +73,7 @@ func TestConsume(t *testing.T) {
 		"py-amqp shares only a global prefetch with a quorum queue": func(t *testing.T, p *program) {
 			second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum"})
 			p.send("ab")
-			second.send("x")
+			second.publish(amqp.Publishing{Headers: amqp.Table{"task": "work", "lang": "py"}, Body: []byte("x")})
 			py := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})
 			py.must(py.Qos(1, 0, true))
 			first := py.consume(p.queue, "", false)
@@ -85,8 +86,8 @@ func TestConsume(t *testing.T) {
 			py.must(a.Ack(false))
 			py.expect(first, "b")
 		},
-		"py-amqp has the whole prefetch for a temporary queue": func(t *testing.T, p *program) {
-			replies := p.withQueue(".replies", amqp.Table{"x-expires": int32(300000)})
+		"each other consumer of py-amqp has the whole prefetch": func(t *testing.T, p *program) {
+			replies := p.withQueue(".replies", nil)
 			p.send("abc")
 			replies.send("xyz")
 			nameko := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})

@@ -25,7 +25,7 @@ type deliverer struct {
 	tags      tagTable
 	unwritten []unacked   // sent without acks, and not yet taken by the socket
 	prefetch  int         // of the channel; 0: no limit
-	global    bool        // the prefetch also limits separate consumers
+	global    bool        // false: the prefetch limits only the consumers of Celery's tasks
 	counted   int         // unacked messages of consumers that share the prefetch
 	turns     []*consumer // that have messages held back, or have handed them back; the next one first
 	handBack  handBack
@@ -95,10 +95,15 @@ func (d *deliverer) setPrefetch(n int, global bool) {
 }
 
 // sharesPrefetch reports whether the prefetch of the channel limits a consumer. The mutex is held.
-func (d *deliverer) sharesPrefetch(c *consumer) bool { return !c.noAck && (d.global || !c.separate) }
+func (d *deliverer) sharesPrefetch(c *consumer) bool {
+	return !c.noAck && (d.global || d.prefetch == 0 || c.getsTasks)
+}
 
 // offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
 func (d *deliverer) offer(c *consumer) {
+	if !d.global && d.prefetch > 0 && !c.getsTasks && len(c.heldBack) > 0 {
+		c.getsTasks = c.isCeleryTask(c.heldBack[0])
+	}
 	switch {
 	case len(c.heldBack) == 0:
 	case !d.sharesPrefetch(c):
