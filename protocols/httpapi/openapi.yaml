@@ -945,6 +945,7 @@ components:
         changes: &changes {type: array, items: {$ref: "#/components/schemas/Change"}}
         notes: {type: array, items: {type: string}, description: "Warnings, and what was left out of the file."}
         left_out: {type: integer, description: "The durable queues, exchanges and bindings of RabbitMQ's file that were left out, if any."}
+        narrower: {type: integer, description: "The imported users that have fewer rights than in RabbitMQ, if any."}
     ApplyFailure:
       type: object
       required: [error]

@@ -97,6 +97,7 @@ type Command struct {
 	Allowed  bool   `json:"allowed,omitempty"`  // certificates
 	Revision uint64 `json:"revision,omitempty"` // of the users; attach: at the node; accessset: before the change. layoutset: of the layout before
 	Document string `json:"document,omitempty"` // accessset, copy: SHA-256 of the users
+	Whole    bool   `json:"whole,omitempty"`    // accessset: from a client that knows all patterns
 	Layout   string `json:"layout,omitempty"`   // layoutset, copy: its text, which is JSON
 }
 

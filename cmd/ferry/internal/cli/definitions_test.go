@@ -193,7 +193,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	}
 	const message = ".Schedules.Schedule.Message."
 	assert.ElementsMatch(t, []string{".Prefix", ".SeenBy", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
-		".LeftOut", ".users", ".ofRabbitMQ", ".Policies.Policy.Owner",
+		".LeftOut", ".users", ".ofRabbitMQ", ".ofElasticMQ", ".edits", ".Policies.Policy.Owner",
 		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin", message + "ReplyQueue"},
 		unused, "a field of the client is not in the file")
 
