@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"sync"
+	"syscall"
 )
 
 // Ports are below the range that the kernel uses for outgoing connections: otherwise a
@@ -71,6 +73,12 @@ func ForTest(t Test) string {
 }
 
 func probe(address string) error {
+	// A child process that starts now would hold the sockets until its exec, after they are closed here.
+	// On other systems package net takes this lock itself, so it cannot be held around its calls.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	tcp, err := net.Listen("tcp", address)
 	if err != nil {
 		return err

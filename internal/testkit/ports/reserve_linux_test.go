@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -35,4 +38,21 @@ func TestNoPortIsGivenToTwoProcesses(t *testing.T) {
 	}
 	require.Error(t, other(port))
 	require.NoError(t, other(portMax), "a port that no process has")
+}
+
+func TestAPortIsFreeWhileProcessesStart(t *testing.T) {
+	var starts sync.WaitGroup
+	defer starts.Wait()
+	var left atomic.Int32
+	left.Store(200)
+	for range 4 {
+		starts.Go(func() {
+			for left.Add(-1) > 0 {
+				assert.NoError(t, exec.Command("true").Run())
+			}
+		})
+	}
+	for address := ForTest(t); left.Load() > 0; {
+		require.NoError(t, probe(address), "a child process has the socket of the last probe")
+	}
 }
