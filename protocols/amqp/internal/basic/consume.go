@@ -107,7 +107,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 		<-announced // the client must have consume-ok first
 		s.closed(c, why)
 	}
-	err = channel.WhileDetached(ctx, func() (err error) {
+	err = channel.Claim(ctx, m.Exclusive, func() (err error) {
 		c.stream, err = s.link.Client.Stream(ctx, c.from.native, options, deliver, closed)
 		return err
 	})
