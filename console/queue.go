@@ -29,6 +29,7 @@ type queueData struct {
 	Bindings  bindingList
 
 	Policy, OperatorPolicy string
+	FromPolicy             string // the settings that they have set
 }
 
 // settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
@@ -78,6 +79,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		chosen := declaration.PolicyOf(labels)
 		d.Policy, d.OperatorPolicy = chosen.Policy, chosen.Operator
+		d.FromPolicy = strings.Join(declaration.FromPolicy(&q, labels), ", ")
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {

@@ -17,8 +17,8 @@ func TestQueuePageNamesTheDeadLetterTarget(t *testing.T) {
 }
 
 func TestQueuePageNamesThePolicies(t *testing.T) {
-	d := queueData{Policy: "keep", OperatorPolicy: "cap"}
-	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap", render(t, view{Page: "queue", Data: d}))
+	d := queueData{Policy: "keep", OperatorPolicy: "cap", FromPolicy: "breaker"}
+	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap.*Set by a policy: breaker", render(t, view{Page: "queue", Data: d}))
 }
 
 func TestQueuePageShowsTheOptions(t *testing.T) {

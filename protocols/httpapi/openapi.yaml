@@ -748,6 +748,7 @@ components:
         arguments_without_effect: {type: array, items: {type: string}, description: "Arguments of its AMQP declaration that change nothing. Not in lists."}
         policy: {type: string, description: "The policy of an AMQP queue. Not in lists."}
         operator_policy: *string
+        settings_from_policy: {type: array, items: {type: string}, description: "The settings that come from these policies, by the names of their flags. Not in lists."}
         dead_letter_queue: *string
         dead_letter_owner: *string
         owned: *boolean

@@ -70,7 +70,7 @@ func showQueue(c *call) error {
 	if v.AMQPName, err = view.AMQPNameOf(c.Context(), c.conn, &info); err != nil {
 		return err
 	}
-	if err := v.AddDeclaration(c.Context(), c.conn); err != nil {
+	if err := v.AddDeclaration(c.Context(), c.conn, &info); err != nil {
 		return err
 	}
 	if v.Drops, err = view.DropsOf(c.conn.Drops(c.Context(), c.queue)); err != nil {

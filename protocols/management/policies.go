@@ -68,14 +68,14 @@ func (k policyKind) put(c *call) error {
 	p := access.Policy{Vhost: string(c.vhost), Name: c.path["name"],
 		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: b.Definition}
 	if declaration.CheckPolicy(p) == nil {
-		c.warnOfLosses(func(x *access.Extras) { x.SetPolicy(p) })
+		c.warnOfLosses(p, func(x *access.Extras) { x.SetPolicy(p) })
 	}
 	return c.done(len(found) == 0, declaration.SetPolicy(c.Context(), c.conn, p))
 }
 
 func (k policyKind) delete(c *call) error {
 	p := access.Policy{Vhost: string(c.vhost), Name: c.path["name"], Operator: k.operator}
-	c.warnOfLosses(func(x *access.Extras) { declaration.RemovePolicy(x, p) })
+	c.warnOfLosses(p, func(x *access.Extras) { declaration.RemovePolicy(x, p) })
 	return c.done(false, declaration.DeletePolicy(c.Context(), c.conn, p))
 }
 
@@ -85,8 +85,9 @@ const (
 	lossesLogged = 10
 )
 
-// warnOfLosses logs the messages that a change of policies deletes. RabbitMQ's answer has no place for that.
-func (c *call) warnOfLosses(change func(*access.Extras)) {
+// warnOfLosses logs the messages that a change of p deletes, and the policies that it overlaps.
+// RabbitMQ's answer has no place for that.
+func (c *call) warnOfLosses(p access.Policy, change func(*access.Extras)) {
 	ctx, cancel := context.WithTimeout(c.Context(), lossesTime)
 	defer cancel()
 	if id, err := c.conn.Identity(ctx); err != nil || id.Rights == nil || !id.Rights.Admin {
@@ -96,5 +97,12 @@ func (c *call) warnOfLosses(change func(*access.Extras)) {
 	if len(losses) > 0 {
 		c.o.Logger.Warn("a change of a policy deletes messages", "vhost", string(c.vhost), "policy", c.path["name"],
 			"count", len(losses), "losses", strings.Join(losses[:min(len(losses), lossesLogged)], "; "))
+	}
+	if p.Definition == nil { // it is deleted
+		return
+	}
+	if overlaps, _ := declaration.Overlaps(ctx, c.conn, p); len(overlaps) > 0 {
+		c.o.Logger.Warn("several policies match the same queues", "vhost", p.Vhost, "policy", p.Name,
+			"overlaps", strings.Join(overlaps[:min(len(overlaps), lossesLogged)], "; "))
 	}
 }

@@ -61,6 +61,7 @@ type Queue struct {
 	WithoutEffect  []string `json:"arguments_without_effect,omitempty"`
 	Policy         string   `json:"policy,omitempty"`
 	OperatorPolicy string   `json:"operator_policy,omitempty"`
+	FromPolicy     []string `json:"settings_from_policy,omitempty"` // by their flags
 
 	// Only in a cluster with shards:
 	Shard      string `json:"shard,omitempty"`
@@ -140,14 +141,14 @@ func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts .
 }
 
 // AddDeclaration adds what only the declaration of an AMQP queue says.
-func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, opts ...client.ReadOption) error {
+func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, info *client.QueueInfo, opts ...client.ReadOption) error {
 	if v.Options == (Options{}) { // AMQP always sets some, and a cluster without options has no labels
 		return nil
 	}
 	labels, err := c.QueueLabels(ctx, v.Name, opts...)
 	v.AtLeastOnce = v.DeadLetterExchange != nil && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
 	policies := declaration.PolicyOf(labels)
-	v.Policy, v.OperatorPolicy = policies.Policy, policies.Operator
+	v.Policy, v.OperatorPolicy, v.FromPolicy = policies.Policy, policies.Operator, declaration.FromPolicy(info, labels)
 	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
 	return err
 }

@@ -28,6 +28,7 @@ const (
 	fieldPolicy        = "policy"            // see WithPolicy
 	fieldOperator      = policy.OperatorField
 	fieldDefinition    = vhost.PolicyField
+	fieldSettings      = "policy_settings"             // see protection.go
 	fieldTypeImplied   = "type_implied"                // x-queue-type is the default of the virtual host, and was not given
 	fieldIgnored       = "ignored"                     // see withIgnored
 	fieldUnknown       = "unknown"                     // the names of unknown arguments

@@ -1,6 +1,7 @@
 package declaration
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -55,13 +56,13 @@ func CheckPolicy(p access.Policy) error {
 	for name, v := range definition.All() {
 		key := string(name)
 		if !policy.Known(key) {
-			return fmt.Errorf("the key %.64q is not supported: use %s", key, strings.Join(policy.Keys, ", "))
+			return fmt.Errorf("the key %.64q is not supported: use %s", key, strings.Join(slices.Concat(policy.Keys, policy.SettingKeys), ", "))
 		}
 		if err := checkArgument(policy.Argument(key), v); err != nil && slices.Contains(policy.Keys, key) {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	return checkRetryKeys(definition)
+	return cmp.Or(checkRetryKeys(definition), checkSettings(definition))
 }
 
 // argument returns the value with which a known argument takes effect. Between an argument and the policy,
@@ -70,7 +71,7 @@ func CheckPolicy(p access.Policy) error {
 func (d Declaration) argument(name string) (table.Value, bool) {
 	own, declared := d.entries.Get(name)
 	key := strings.TrimPrefix(name, "x-")
-	v, given := d.policyDefinition().Get(key)
+	v, given := d.nested(fieldDefinition).Get(key)
 	switch {
 	case !given || !slices.Contains(policy.Keys, key) || checkArgument(name, v) != nil:
 		return own, declared
@@ -80,14 +81,14 @@ func (d Declaration) argument(name string) (table.Value, bool) {
 	return policy.Resolve(own, v), true
 }
 
-func (d Declaration) policyDefinition() table.Table {
-	v, _ := d.entries.Get(fieldDefinition)
+func (d Declaration) nested(field string) table.Table {
+	v, _ := d.entries.Get(field)
 	definition, _ := v.Table()
 	return definition
 }
 
 func (d Declaration) withoutPolicy() Declaration {
-	return Declaration{d.entries.Without(fieldPolicy, fieldOperator, fieldDefinition)}
+	return Declaration{d.entries.Without(fieldSettings, fieldPolicy, fieldOperator, fieldDefinition)}
 }
 
 // WithPolicy returns the declaration of a queue with another policy.
@@ -98,6 +99,9 @@ func (d Declaration) WithPolicy(c policy.Choice) Declaration {
 		if next.entries = next.entries.Without(fieldStrategy); waits {
 			next = next.with(fieldStrategy, table.Text(atLeastOnce))
 		}
+	}
+	if len(c.Settings) > 0 {
+		next = next.with(fieldSettings, table.Nested(c.Settings))
 	}
 	if c.Policy != "" {
 		next = next.with(fieldPolicy, table.Text(c.Policy))
@@ -116,7 +120,7 @@ func PolicyOf(labels map[string]string) (c policy.Choice) {
 	d, _ := inLabels(labels)
 	c.Policy, _ = d.text(fieldPolicy)
 	c.Operator, _ = d.text(fieldOperator)
-	c.Definition = d.policyDefinition()
+	c.Definition, c.Settings = d.nested(fieldDefinition), d.nested(fieldSettings)
 	return c
 }
 
@@ -141,6 +145,7 @@ var routeFlags = []string{settings.Target.Flag, settings.Exchange.Flag, settings
 // ChangePolicy returns the settings and labels of a queue with another policy, and the flags of the settings
 // that this names. A dead-letter exchange from an argument stays as it is, with its key: an administrator
 // who set it again would lend it their rights. So does a target or exchange from an update of the queue.
+// policy.SettingKeys replace no value from such an update, which their removal could not bring back.
 func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.Queue, flags []string) {
 	d, _ := inLabels(q.Labels)
 	next, v := d.WithPolicy(c), vhost.Of(native)
@@ -148,17 +153,27 @@ func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.
 		return q, nil
 	}
 	q.Labels = d.relabel(q.Labels, next)
-	from := settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
-	to := settings.Queue{QueueSettings: next.Settings(), QueueOptions: next.optionsIn(v)}
+	from, to := d.queueIn(v), next.queueIn(v)
+	c.Settings = d.nested(fieldSettings)
+	byRabbitKeys := d.WithPolicy(c).queueIn(v)
+	if from.DispatchBurst == 0 && q.DispatchBurst == max(1, q.DispatchRate/10) {
+		q.DispatchBurst = 0 // the state machine has derived it
+	}
 	updated := q.DeadLetterTarget != "" || q.DeadLetterRoute != nil && !reflect.DeepEqual(q.DeadLetterRoute, from.DeadLetterRoute)
-	if q.ExpiredDead && (updated || !q.DropDeadLetters) {
+	if q.ExpiredDead && (updated || !q.DropDeadLetters && from.DropDeadLetters) {
 		to.ExpiredDead = true // the queue keeps dead letters without a policy too
 	}
 	for _, s := range settings.For(settings.Queues) {
-		if s.Get(&to) != s.Get(&from) && !slices.Contains(routeFlags, s.Flag) {
+		was := s.Get(&from)
+		own := s.Get(&q) != was && s.Get(&q) == s.Stored(&q) // a file may have left it out
+		stays := own && slices.Contains(policy.SettingKeys, s.Flag) && s.Get(&byRabbitKeys) == was
+		if s.Get(&to) != was && !stays && !slices.Contains(routeFlags, s.Flag) {
 			s.Copy(&q, &to)
 			flags = append(flags, s.Flag)
 		}
+	}
+	if q.DispatchRate > 0 && slices.Contains(flags, "dispatch-rate") {
+		flags = append(flags, "dispatch-burst") // else a burst of a tenth would follow the rate
 	}
 	if _, own := d.entries.Get(argDeadExchange); !own && !updated && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute) {
 		q.DeadLetterRoute, flags = to.DeadLetterRoute, append(flags, routeFlags...)
@@ -181,7 +196,7 @@ func limitsOf(native string, q *settings.Queue, labels map[string]string) policy
 func applyOperatorLimits(x *access.Extras, native string, q *settings.Queue) (flags []string) {
 	d, _ := inLabels(q.Labels)
 	v := vhost.Of(native)
-	declared := settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
+	declared := d.queueIn(v)
 	has, wanted := limitsOf(native, q, q.Labels), limitsOf(native, &declared, q.Labels)
 	for _, key := range policy.OperatorLimits(x, v, has.Operator, has.Type) {
 		if has.Excess(key) > wanted.Excess(key) {
@@ -213,5 +228,5 @@ func EffectiveDefinition(info *client.QueueInfo, labels map[string]string) table
 			lifted = append(lifted, policy.DeadKey)
 		}
 	}
-	return q.Definition.Without(lifted...)
+	return slices.Concat(q.Definition.Without(lifted...), d.effectiveSettings(settings.Of(info)))
 }

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -211,7 +212,12 @@ func (d Declaration) Settings() client.QueueSettings {
 	if limited && limit >= 0 && limit < math.MaxInt32 {
 		s.FailureLimit = int(limit) + 1 // the limit counts only the deliveries after the first
 	}
-	return s
+	return d.withSettings(settings.Queue{QueueSettings: s}).QueueSettings
+}
+
+// queueIn returns the settings and options, without labels.
+func (d Declaration) queueIn(v vhost.Name) settings.Queue {
+	return settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
 }
 
 // Options returns the options of a new queue, except for Owned.
@@ -247,5 +253,5 @@ func (d Declaration) optionsIn(v vhost.Name) client.QueueOptions {
 			o.DeadLetterRoute.Key = &key
 		}
 	}
-	return o
+	return d.withSettings(settings.Queue{QueueOptions: o}).QueueOptions
 }

@@ -18,7 +18,8 @@ import (
 // This file has the features that RabbitMQ 4.3 gives quorum queues: delayed retry, and priorities without an
 // argument. A queue gets them when it is created, so one that has ignored them keeps its behaviour.
 
-// QuorumFeaturesVersion is the first machine version in which every node knows these features.
+// QuorumFeaturesVersion is the first machine version in which every node knows these features, and
+// policy.SettingKeys.
 const QuorumFeaturesVersion = 5
 
 const (
@@ -104,12 +105,12 @@ func checkRetryKeys(definition table.Table) error {
 	return nil
 }
 
-// WithoutRetryKeys returns a policy without the keys of delayed retry, and reports whether it had any.
-func WithoutRetryKeys(p access.Policy) (_ access.Policy, had bool) {
+// WithoutNewKeys returns a policy without the keys that need QuorumFeaturesVersion, and those that it had.
+func WithoutNewKeys(p access.Policy) (_ access.Policy, had []string) {
 	all, _ := table.FromJSON(p.Definition) // an invalid one has no keys
-	rest := all.Without(policy.RetryKeys...)
-	if had = len(rest) < len(all); had {
-		p.Definition = []byte(rest.String())
+	had = slices.DeleteFunc(slices.Concat(policy.RetryKeys, policy.SettingKeys), func(key string) bool { _, has := all.Get(key); return !has })
+	if len(had) > 0 {
+		p.Definition = []byte(all.Without(had...).String())
 	}
 	return p, had
 }
@@ -130,7 +131,7 @@ func KeepBehaviour(q settings.Queue, existing *settings.Queue, supported bool) s
 	}
 	if !supported || existing != nil && d.retryIsIgnoredBy(existing.Labels) {
 		next := d.withoutRetry()
-		q.Labels, q.Retry = d.relabel(q.Labels, next), next.retry()
+		q.Labels, q.Retry = d.relabel(q.Labels, next), next.Settings().Retry
 	}
 	return q
 }

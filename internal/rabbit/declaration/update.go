@@ -31,7 +31,7 @@ func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 	if err := CheckPolicy(p); err != nil {
 		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
 	}
-	if _, retries := WithoutRetryKeys(p); retries {
+	if _, keys := WithoutNewKeys(p); len(keys) > 0 {
 		if err := conn.RequireMachineVersion(ctx, QuorumFeaturesVersion); err != nil {
 			return err
 		}

@@ -13,7 +13,9 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,12 +54,21 @@ const (
 	RetryMax      = "delayed-retry-max"
 )
 
-// Keys are those that have an effect.
+// Keys are those of RabbitMQ that have an effect.
 var Keys = []string{TTL, Expires, MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate,
 	RetryType, RetryMin, RetryMax}
 
 // RetryKeys are the Keys of delayed retry. A policy with them still fits a classic queue, which ignores them.
 var RetryKeys = []string{RetryType, RetryMin, RetryMax}
+
+// SettingKeys are FerryMQ's own keys, for all types of queues. Each is a flag in the table of settings.
+var SettingKeys = []string{"retry", "retry-base", "retry-max", "retry-factor", "failure-limit", "breaker", "dispatch-rate", "dispatch-burst",
+	"drop-dead-letters", "dlq-ttl"}
+
+// HasEffect reports whether a key is among Keys or SettingKeys.
+func HasEffect(key string) bool {
+	return slices.Contains(Keys, key) || slices.Contains(SettingKeys, key)
+}
 
 // Argument returns the argument of a declaration that sets the same as a key.
 func Argument(key string) string {
@@ -125,14 +136,14 @@ var lackedKeys = []struct {
 		"ha-promote-on-shutdown", "ha-promote-on-failure", "max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
 }
 
-// Known reports whether RabbitMQ without plugins knows a key.
+// Known reports whether a key has an effect, or RabbitMQ without plugins knows it.
 func Known(key string) bool {
 	for _, l := range lackedKeys {
 		if slices.Contains(l.keys, key) {
 			return true
 		}
 	}
-	return slices.Contains(Keys, key) || slices.Contains([]string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}, key)
+	return HasEffect(key) || slices.Contains([]string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}, key)
 }
 
 func lacksKey(queueType string, v Version, definition table.Table) bool {
@@ -149,6 +160,7 @@ func lacksKey(queueType string, v Version, definition table.Table) bool {
 type Choice struct {
 	Policy, Operator string      // the names; "": none fits
 	Definition       table.Table // those of their Keys that the type has
+	Settings         table.Table // their SettingKeys
 	Owner            string      // the administrator who named the dead-letter exchange or the alternate
 	Tied             string      // a policy that fits too and has the priority of Policy, but a later name
 }
@@ -195,7 +207,34 @@ func ChooseUntil(deadline time.Time, x *access.Extras, v vhost.Name, ofType, nam
 			}
 		}
 	}
+	if ofType != Exchange {
+		c.Settings = mergeSettings(operator.values, ordinary.values)
+	}
 	return c, err
+}
+
+// mergeSettings returns the SettingKeys of two policies. The lower limit wins, and otherwise the operator policy.
+func mergeSettings(operator, ordinary table.Table) (merged table.Table) {
+	limit := func(v table.Value) int64 {
+		n, _ := strconv.ParseInt(v.String(), 10, 64)
+		return cmp.Or(n, math.MaxInt64) // 0 and "unlimited" are none
+	}
+	for _, key := range SettingKeys {
+		first, byOperator := operator.Get(key)
+		second, byOrdinary := ordinary.Get(key)
+		isLimit := key == "failure-limit" || key == "dispatch-rate"
+		if byOrdinary && (!byOperator || isLimit && limit(second) < limit(first)) {
+			merged = merged.With(key, second)
+		} else if byOperator {
+			merged = merged.With(key, first)
+		}
+	}
+	return merged
+}
+
+// SameKeys reports whether two choices have the same keys and values.
+func (c Choice) SameKeys(o Choice) bool {
+	return table.Equal(table.Nested(c.Definition), table.Nested(o.Definition)) && table.Equal(table.Nested(c.Settings), table.Nested(o.Settings))
 }
 
 // candidate is a policy that fits.

@@ -3,7 +3,6 @@ package rabbitmq
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
@@ -102,7 +101,7 @@ func (r *reader) readKeys(line int, subject string, given table.Table) (kept tab
 			v = table.Text("reject-publish") // the default would drop confirmed messages
 		case strings.HasPrefix(key, "ha-"):
 			r.leaveOut(line, "every queue is replicated", quote(key)+" of "+subject)
-		case !slices.Contains(policy.Keys, key):
+		case !policy.HasEffect(key):
 			r.leaveOut(line, noEffect, quote(key)+" of "+subject)
 		}
 		if policy.Known(key) {

@@ -80,3 +80,21 @@ func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
 		require.Regexp(t, step[1], x.run(ExitOK, "policy "+step[0]).err, step[0])
 	}
 }
+
+func TestAProtectingPolicySaysWhichPolicyCounts(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{FailureLimit: client.FailureLimitUnlimited},
+		client.QueueOptions{DropDeadLetters: true, Labels: map[string]string{vhost.DeclarationLabel: `{"durable":true}`}})
+	require.NoError(t, err)
+	for _, step := range [][2]string{
+		{`keep q {"max-length":9}`, `^$`},
+		{`cap q {"failure-limit":3} --operator`, `^$`},
+		{`protect .* {"breaker":true} --operator`, `"q", will have the operator policy "cap" instead`},
+		{`protect .* {"breaker":true} --priority 1`, `"q", will lose the policy "keep".*use an operator policy`},
+		{`protect .* {"breaker":true} --priority 1`, `^$`},
+	} {
+		require.Regexp(t, step[1], x.run(ExitOK, "policy set "+step[0]).err, step[0])
+	}
+	require.Regexp(t, `(?s)Set by a policy: +failure-limit, breaker\n.*Failure limit: +3, then kept`, x.ok("queue show q"))
+}

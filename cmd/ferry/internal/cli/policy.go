@@ -2,11 +2,13 @@ package cli
 
 import (
 	"context"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -16,6 +18,10 @@ func policyGroup(a *app) *cobra.Command {
 	var force bool
 	change := func(c *cobra.Command, done string, preview func(*access.Extras), f func(context.Context, *client.Conn, access.Policy) error) error {
 		return a.unbounded(c.Context(), func(ctx context.Context, conn *client.Conn) error {
+			if p.Definition != nil {
+				overlaps, _ := declaration.Overlaps(ctx, conn, p) // Losses reports the same errors
+				a.sayAll("Warning", overlaps)
+			}
 			losses, err := declaration.Losses(ctx, conn, vhost.Name(p.Vhost), preview)
 			if err != nil { // a slow pattern or a shard without a leader must not keep a policy from being mended
 				losses = append(losses, "it is unknown which messages the change deletes: "+err.Error())
@@ -35,8 +41,10 @@ func policyGroup(a *app) *cobra.Command {
 		Use:   "set POLICY REGEXP JSON",
 		Short: "Add or replace a policy, and update its queues",
 		Long: "Add or replace a policy, as rabbitmqctl set_policy does. It counts for the AMQP queues and exchanges\n" +
-			"whose names match, now and later. Lower limits can delete messages. `ferry export` lists all policies.",
-		Example: `  ferry policy set keep '^jobs' '{"dead-letter-exchange": "failed"}' --vhost /shop`,
+			"whose names match, now and later. Lower limits can delete messages. `ferry export` lists all policies.\n" +
+			"Besides RabbitMQ's keys, it takes these settings of `ferry queue update`:\n" + strings.Join(policy.SettingKeys, ", ") + ".",
+		Example: `  ferry policy set keep '^jobs' '{"dead-letter-exchange": "failed"}' --vhost /shop
+  ferry policy set protect '.*' '{"retry":"exponential","failure-limit":10,"breaker":true}' --operator`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p.Name, p.Pattern, p.Definition = args[0], args[1], []byte(args[2])
 			if err := declaration.CheckPolicy(p); err != nil {

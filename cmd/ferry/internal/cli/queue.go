@@ -246,7 +246,7 @@ func (a *app) queueShow() *cobra.Command {
 			if v.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
 				return err
 			}
-			if err := v.AddDeclaration(ctx, conn, a.readOptions(*stale)...); err != nil {
+			if err := v.AddDeclaration(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
 				return err
 			}
 			if v.Drops, err = view.DropsOf(conn.Drops(ctx, args[0], a.readOptions(*stale)...)); err != nil {

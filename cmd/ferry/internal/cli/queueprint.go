@@ -29,6 +29,9 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 	if q.OperatorPolicy != "" {
 		pairs = append(pairs, "Operator policy", plainText(q.OperatorPolicy))
 	}
+	if len(q.FromPolicy) > 0 {
+		pairs = append(pairs, "Set by a policy", strings.Join(q.FromPolicy, ", "))
+	}
 	if s := q.Subscription; s != nil {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}
@@ -65,6 +68,9 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 	more := map[settings.Line]string{settings.LineTenants: weightsText(q)}
 	if q.AtLeastOnce {
 		more[settings.LineTarget] = "; those without a route wait"
+	}
+	if slices.Contains(q.FromPolicy, "failure-limit") && info.Settings.FailureLimit > 0 && q.DeadLetterExchange == nil && q.DeadLetterTarget == "" {
+		more[settings.LineFailures] = ", then kept in the dead-letter queue" // also if it drops other dead letters
 	}
 	special, usual := settings.Describe(info, more)
 	pairs = append(pairs, special...)

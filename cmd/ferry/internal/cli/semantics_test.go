@@ -60,7 +60,7 @@ func TestDefaultsOfEachProtocol(t *testing.T) {
 			}
 			t.Run(row[0]+"/"+column+" after the update", func(t *testing.T) {
 				r := newDefaultsRig(t, node, column, name+"-updated")
-				r.want(ExitOK, strings.Replace(update, "jobs", r.name, 1))
+				r.want(ExitOK, strings.NewReplacer("'.*'", r.name, "'", "").Replace(update)) // the other queues keep their defaults
 				r.create()
 				check(r, row[1])
 			})
