@@ -53,6 +53,11 @@ func readElasticMQ(name string, data []byte, other error) (*Document, error) {
 }
 
 func (r *elasticReader) read(root *hocon.Value) {
+	for _, key := range r.keys("the file", root) { // other keys may be those of a library, or serve a ${substitution}
+		if similar := closest(key, []string{"queues", "rest-sqs", "auto-create-queues"}); similar != "" && similar != key {
+			r.note(root.Get(key), "%s is an unknown key, and is ignored: did you mean %s?", printable(key), similar)
+		}
+	}
 	if v := root.Get("rest-sqs", "bind-port"); v != nil && v.Text != "9324" {
 		r.note(v, "bind-port is ignored: set FERRY_API=:%s", printable(v.Text))
 	}

@@ -17,6 +17,12 @@ func TestElasticMQSettingsWithoutEffectHaveNotes(t *testing.T) {
 	assert.Regexp(t, "FERRY_API=:4566.*:2: auto-create.*:3: queue a: copyTo.*deadLetterQueue is an unknown.*20 is used", strings.Join(d.Notes, " "))
 }
 
+func TestAMistypedSectionOfElasticMQHasANote(t *testing.T) {
+	d, err := definitions.Read("e.conf", []byte("rest-stats {}, queues-storage {}, defaults {}, rest-sqs {}\nqueus { a {} }"))
+	require.NoError(t, err)
+	assert.Equal(t, []string{"e.conf:2: queus is an unknown key, and is ignored: did you mean queues?"}, d.Notes)
+}
+
 func TestAMistakeOfElasticMQHasItsLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"queues {":                           "want }",
