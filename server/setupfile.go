@@ -27,7 +27,7 @@ const changesLoggedMax = 10 // in one line
 type appliedFile struct {
 	File    string             `json:"file"`    // a hash of the whole
 	Entries definitions.Hashes `json:"entries"` // nil: unknown
-	Matched bool               `json:"matched"` // the cluster did not differ from the file afterwards
+	Matched bool               `json:"matched"` // no difference from the cluster is left to warn of
 }
 
 // applyFile creates what the cluster lacks, applies edits, and warns of the other differences. A file that
@@ -51,7 +51,9 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 	} else {
 		next.Entries = s.file.Hashes(last.Entries)
 	}
-	if next.File != last.File && !bytes.Equal(mark, s.digest[:]) {
+	// 0.4.0 imported this file differently, or ignored its edits. That gets one warning, and not one at each start.
+	upgraded := bytes.Equal(mark, s.digest[:])
+	if next.File != last.File && !upgraded {
 		if last.Matched { // this start may end halfway, and the next one may have the earlier file again
 			last.Matched = false
 			if err := s.storeApplied(last); err != nil {
@@ -64,6 +66,9 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 	defer cancel()
 	if err := s.applyEdits(ctx, conn, last.Entries, next); err != nil {
 		s.log.Warn("the definitions were applied at an earlier start, but not at this one: see ferry apply --dry-run", "error", err)
+	} else if upgraded && ctx.Err() == nil {
+		next.Matched = true
+		_ = s.storeApplied(next) // otherwise the next start warns again
 	}
 	return nil
 }
@@ -113,7 +118,10 @@ func (s *setup) warnOfDifferences(ctx context.Context, conn *client.Conn) (match
 			o.UpdateUsers, o.Force, run = true, true, run.Flag("--update-users")
 		}
 	}
-	const differs = "the cluster differs from the definitions: run the command, first with --dry-run"
+	if _, err := os.Stat(s.credentialsFile()); err == nil {
+		run = run.Flag("--credentials", s.credentialsFile())
+	}
+	const differs = "the cluster differs from the definitions: run the command as an administrator, first with --dry-run"
 	result, err := definitions.Apply(ctx, conn, s.file, o)
 	switch {
 	case errors.Is(err, client.ErrConflict):

@@ -61,8 +61,12 @@ func TestSingleNodeAppliesEditsOnlyWithEarlierHashes(t *testing.T) {
 
 	require.NoError(t, os.WriteFile(mark, digest[:], 0o600)) // as 0.4.0 left it
 	for range 2 {
-		require.Regexp(t, `ferry apply .*--update-users.*"user shop"`, restart(shopFile("third"), "second"))
+		require.Regexp(t, `ferry apply .*--update-users --credentials \S+local.cred.*"user shop"`, restart(shopFile("third"), "second"))
 	}
+	digest = sha256.Sum256([]byte(shopFile("third"))) // 0.4.0 has started with this file too
+	require.NoError(t, os.WriteFile(mark, digest[:], 0o600))
+	require.Contains(t, restart(shopFile("third"), "second"), "user shop")
+	require.NotContains(t, restart(shopFile("third"), "second"), "definitions")
 	require.Contains(t, restart(strings.Replace(shopFile("fourth"), "{}", `{"x-max-length":5}`, 1), "fourth"), `differences="queue `)
 }
 

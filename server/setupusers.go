@@ -72,11 +72,15 @@ func (s *setup) noteIgnored(mistake error) {
 	}
 }
 
+func (s *setup) credentialsFile() string {
+	return cmp.Or(s.conf.Dev.Credentials, filepath.Join(s.conf.Data, CredentialsFile))
+}
+
 // closingRemedy returns the commands that close an open cluster. Commands in a container use its file of
 // credentials by themselves.
 func (s *setup) closingRemedy() string {
 	const user = "operator"
-	file := cmp.Or(s.conf.Dev.Credentials, filepath.Join(s.conf.Data, CredentialsFile))
+	file := s.credentialsFile()
 	steps := fmt.Sprintf("`%v`", remedy.Ferry("user add", user).Flag("--admin").Flag("--out", file))
 	if s.usersFile != "" {
 		steps += fmt.Sprintf(", `%v`", remedy.Ferry("apply", s.usersFile).Flag("--users"))
@@ -132,7 +136,7 @@ func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *a
 			s.log.Warn("commands cannot log in, because this user is no administrator: start the node with --secure", "user", user)
 			return nil
 		}
-		return s.writeCredentials(ctx, conn, rules(), user, filepath.Join(s.conf.Data, CredentialsFile))
+		return s.writeCredentials(ctx, conn, rules(), user, s.credentialsFile())
 	}
 	return nil
 }
