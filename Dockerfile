@@ -14,18 +14,19 @@ RUN head=$(sed 's/^ref: //' .git/HEAD 2>/dev/null); \
         -ldflags "-s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Commit=$commit" -o /out/ferry ./cmd/ferry && \
     sh scripts/container/root.sh /out/root
 
-# BusyBox has sh, wget and nc, which health checks use.
+# BusyBox has sh, wget and nc, which health checks use. The stand-ins for bash and curl are last in PATH,
+# so that those of another base image win.
 FROM ${BASE_IMAGE}
 COPY --from=build /out/root /
 COPY --from=build /out/ferry /
-ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/libexec/ferry \
     FERRY_CONTAINER=true \
     FERRY_DATA=/data \
     FERRY_LISTEN=0.0.0.0:7700 \
     FERRY_GOSSIP=0.0.0.0:7701 \
     FERRY_HTTP=0.0.0.0:7702
 VOLUME /data
-EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704 5672 15672 9324
+EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704 5672 15672 9324 9325
 HEALTHCHECK --interval=2s --timeout=3s --start-period=20s --retries=5 CMD ["/ferry", "health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/ferry"]

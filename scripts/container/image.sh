@@ -2,7 +2,7 @@
 # Builds an image without a registry: image.sh ferry|base|go NAME
 #
 #   ferry  the last stage of the Dockerfile, with the program of make static
-#   base   a stand-in for its BASE_IMAGE, from Debian's packages busybox-static and dash
+#   base   a stand-in for its BASE_IMAGE, from Debian's packages busybox-static, dash and coreutils
 #   go     a stand-in for its GO_IMAGE, from those packages and the Go of this machine
 set -eu
 cd "$(dirname "$0")/../.."
@@ -35,17 +35,21 @@ pack_base() {
 	for applet in $($program --list); do
 		[ "$applet" = busybox ] || ln -s busybox "$root/bin/$applet"
 	done
-	# The shell of Debian's BusyBox prefers its own nc to the one in PATH. Neither Docker's BusyBox nor dash does.
-	for file in /bin/dash $(ldd /bin/dash | grep -o '/[^ ]*'); do
-		install -D "$file" "$root$file"
+	# Unlike Docker's BusyBox, Debian's prefers its own nc to the one in PATH. So it must not start other programs.
+	for tool in /bin/dash /usr/bin/env /usr/bin/timeout; do
+		for file in $tool $(ldd $tool | grep -o '/[^ ]*'); do
+			install -D "$file" "$root$file"
+		done
 	done
 	ln -sf dash "$root/bin/sh"
-	[ ! -f /usr/share/doc/dash/copyright ] || install -D -m 644 -t "$root/usr/share/doc/dash" /usr/share/doc/dash/copyright
+	for file in /usr/share/doc/dash/copyright /usr/share/doc/coreutils/copyright; do
+		[ ! -f $file ] || install -D -m 644 $file "$root$file"
+	done
 	install -d -m 1777 "$root/tmp"
 	install -d "$root/etc" "$root/root"
 	echo root:x:0:0:root:/root:/bin/sh >"$root/etc/passwd"
 	echo root:x:0: >"$root/etc/group"
-	install -D -m 644 -t "$root/usr/share/common-licenses" /usr/share/common-licenses/GPL-2 /usr/share/common-licenses/LGPL-2.1
+	install -D -m 644 -t "$root/usr/share/common-licenses" /usr/share/common-licenses/GPL-[23] /usr/share/common-licenses/LGPL-2.1
 	tar -cf "$work/root.tar" --sort=name --mtime=@0 --owner=0 --group=0 -C "$root" .
 }
 

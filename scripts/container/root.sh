@@ -9,7 +9,7 @@ cp "$(dirname "$0")/THIRD-PARTY.txt" "$root"
 cd "$root"
 
 # As in RabbitMQ's image, a container may run as any user.
-mkdir -p data var/lib/rabbitmq etc/rabbitmq/conf.d usr/local/bin
+mkdir -p data var/lib/rabbitmq etc/rabbitmq/conf.d usr/local/bin usr/libexec/ferry
 chmod 1777 data var/lib/rabbitmq
 printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh nobody:x:65534:65534::/:/bin/false >etc/passwd
 printf '%s\n' root:x:0: rabbitmq:x:999: nobody:x:65534: nogroup:x:65534: >etc/group
@@ -18,3 +18,5 @@ printf '%s\n' root:x:0: rabbitmq:x:999: nobody:x:65534: nogroup:x:65534: >etc/gr
 for program in docker-entrypoint.sh nc rabbitmq-diagnostics rabbitmq-plugins rabbitmq-server rabbitmqctl; do
 	ln -sf /ferry "usr/local/bin/$program"
 done
+ln -sf /ferry usr/libexec/ferry/bash
+ln -sf /ferry usr/libexec/ferry/curl

@@ -151,12 +151,17 @@ checks() {
 	# shellcheck disable=SC2016 # for the shell of the container
 	docker exec "$project" sh -fc '
 		for check; do
-			(out=$($check 2>&1); [ $? = "$0" ] || echo "not $0: $check: $out") &
+			(out=$(eval "$check" 2>&1); [ $? = "$0" ] || echo "not $0: $check: $out") &
 		done
 		wait' "$1" \
 		'rabbitmq-diagnostics -q ping' 'rabbitmqctl status' 'rabbitmq-diagnostics check_port_connectivity' \
 		'rabbitmq-diagnostics -q check_local_alarms' 'rabbitmq-diagnostics check_port_listener 5672' 'nc -z localhost 5672' \
 		'wget -q --spider http://localhost:15672' 'wget -qO- localhost:15672/health' 'wget -qO- localhost:15672/?Action=ListQueues' \
+		'env nc -z localhost 5672' 'timeout 60 nc -z localhost 5672' \
+		'curl -f http://localhost:15672/' 'curl -s -o /dev/null localhost:15672' 'curl -fsS -d Action=ListQueues localhost:15672' \
+		'curl -so /dev/null -w %{http_code} localhost:15672 | grep -E "200|400"' \
+		'curl -f -u guest:guest localhost:15672/api/health/checks/alarms' \
+		'bash -c "echo > /dev/tcp/localhost/15672" || exit 1' 'timeout 60 bash -c "exec 3<>/dev/tcp/127.0.0.1/15672" || exit 1' \
 		'wget -qO- http://guest:guest@localhost:15672/api/health/checks/alarms' \
 		'wget -qO- http://guest:guest@localhost:15672/api/health/checks/port-listener/5672' >"$work/wrong"
 	if grep . "$work/wrong"; then exit 1; fi
@@ -177,6 +182,9 @@ logs 'Server startup complete'
 logs 'rabbitmq.conf is a directory'
 checks 0
 prints open docker exec "$project" nc -vz localhost 9324
+prints console docker exec "$project" curl -f http://localhost:9325
+prints open docker exec "$project" bash -c '</dev/tcp/localhost/9325 && echo open'
+prints 'unknown flag: --http2' docker exec "$project" sh -c '! curl --http2 localhost:9324'
 prints 'ferry queue list' docker exec "$project" sh -c '! rabbitmqctl list_queues'
 start -e FERRY_BOOTSTRAP_EXPECT=3 -e FERRY_JOIN=127.0.0.1:7701 -e FERRY_LISTEN=127.0.0.1:7700 -e FERRY_GOSSIP=127.0.0.1:7701 \
 	-e FERRY_API=:15672 -e FERRY_AMQP=:5672 "$image"
@@ -184,7 +192,8 @@ logs msg=started
 checks 1
 echo "$target: the usual health checks pass, and fail on a node that waits for its cluster"
 
-start -e FERRY_DISK_LOW=900000GiB "$image" -Dconfig.file=/opt/elasticmq.conf
+# A setting may take port 9325.
+start -e FERRY_HTTP=:9325 -e FERRY_DISK_LOW=900000GiB "$image" -Dconfig.file=/opt/elasticmq.conf
 logs 'Server startup complete'
 prints 'alarm disk' docker exec "$project" timeout 60 sh -c 'while rabbitmq-diagnostics check_local_alarms; do sleep 1; done'
 prints 503 docker exec "$project" sh -c 'rabbitmqctl ping && ! wget -qO- localhost:15672/api/health/checks/local-alarms'

@@ -2,10 +2,12 @@ package cli
 
 import (
 	"cmp"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -110,6 +112,21 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	}
 	if a.env("FERRY_API", "") == "" && !given.Changed("port") {
 		c.Dev.API = []string{":15672", ":9324"}
+		if isSpare(c, elasticMQConsole) {
+			c.Dev.API = append(c.Dev.API, elasticMQConsole)
+		}
 	}
 	return c, nil
+}
+
+// elasticMQConsole is the port of ElasticMQ's web page. 0.4.0 left it free, so it may have another use.
+const elasticMQConsole = ":9325"
+
+// isSpare reports whether neither a setting nor another program has a port, such as ":9325".
+func isSpare(c *config.Config, port string) bool {
+	if slices.ContainsFunc([]string{c.Listen, c.HTTP, c.AMQP}, func(addr string) bool { return strings.HasSuffix(addr, port) }) {
+		return false
+	}
+	l, err := net.Listen("tcp", port)
+	return err == nil && l.Close() == nil
 }

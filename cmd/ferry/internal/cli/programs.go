@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,8 +22,8 @@ import (
 	"github.com/ferrymq/ferrymq/server/config"
 )
 
-// This file has the programs of RabbitMQ's image that Compose files call. In our image they are links to
-// ferry, which scripts/container/root.sh makes.
+// This file has the programs of RabbitMQ's and ElasticMQ's images that Compose files call. In our image they
+// are links to ferry, which scripts/container/root.sh makes.
 
 const (
 	startupLimit = 5 * time.Minute // of await_startup
@@ -38,7 +39,7 @@ func (a *app) imageProgram() func(context.Context) error {
 	}
 	programs := map[string]func(context.Context, []string) error{
 		"rabbitmqctl": a.rabbitmqctl, "rabbitmq-diagnostics": a.rabbitmqctl, "rabbitmq-plugins": a.rabbitmqPlugins,
-		"rabbitmq-server": a.rabbitmqServer, "nc": a.netcat, "sh": execFirst("sh"), "bash": execFirst("bash", "sh"),
+		"rabbitmq-server": a.rabbitmqServer, "nc": a.netcat, "curl": a.curl, "sh": execFirst("sh"), "bash": runBash,
 	}
 	if programs[path.Base(a.Program)] != nil {
 		words = append([]string{a.Program}, words...)
@@ -73,6 +74,33 @@ func execFirst(names ...string) func(context.Context, []string) error {
 		}
 		return err
 	}
+}
+
+// runBash runs sh in place of Bash, unless the base image has Bash.
+func runBash(ctx context.Context, args []string) (err error) {
+	const bash = "/bin/bash"
+	if !pathExists(bash) {
+		if args, err = bashToSh(args); err != nil {
+			return err
+		}
+	}
+	return execFirst(bash, "sh")(ctx, args)
+}
+
+// bashToSh rewrites the redirections of `bash -c SCRIPT` that health checks use and sh lacks. One to /dev/tcp
+// opens /dev/null if `nc -z` succeeds, and fails otherwise.
+func bashToSh(args []string) ([]string, error) {
+	at := slices.IndexFunc(args, regexp.MustCompile(`^-[a-z]*c[a-z]*$`).MatchString) + 1
+	if at == 0 || at == len(args) {
+		return args, nil
+	}
+	script := regexp.MustCompile(`([<>] *"?)/dev/tcp/([\w.:${}-]+)/([\w${}]+)`).ReplaceAllString(args[at], "$1$$(nc -z $2 $3 && echo /dev/null)")
+	if use := regexp.MustCompile(`[<>]& *[3-9]`).FindString(script); use != "" && script != args[at] {
+		return nil, usagef("bash: %s: in this image /dev/tcp only tests a port, and carries no data; use curl or wget", use)
+	}
+	// To dash, &> starts a job in the background, which always succeeds.
+	script = regexp.MustCompile(`([^&])&> */dev/null`).ReplaceAllString(script, "$1 >/dev/null 2>&1")
+	return slices.Replace(slices.Clone(args), at, at+1, script), nil
 }
 
 func (a *app) rabbitmqServer(ctx context.Context, args []string) error {
@@ -247,8 +275,7 @@ func dialPort(ctx context.Context, host, port string) (local bool, _ error) {
 	return to.IsLoopback() || to.Equal(conn.LocalAddr().(*net.TCPAddr).IP), conn.Close()
 }
 
-// netcat runs `nc -z HOST PORT`, and leaves all other uses to BusyBox. Not every BusyBox has -z. And an open
-// port proves too little, because a node listens before it is ready, so that early clients wait.
+// netcat runs `nc -z HOST PORT`, and leaves all other uses to BusyBox. Not every BusyBox has -z.
 func (a *app) netcat(ctx context.Context, args []string) error {
 	f := programFlags("zero", "verbose", "numeric")
 	seconds := f.Uint32P("wait", "w", 0, "")
@@ -257,7 +284,17 @@ func (a *app) netcat(ctx context.Context, args []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(*seconds)*time.Second, defaultTimeout))
 	defer cancel()
-	local, err := dialPort(ctx, f.Arg(0), f.Arg(1))
+	err := a.checkPort(ctx, f.Arg(0), f.Arg(1))
+	if err == nil && f.Changed("verbose") {
+		a.say("%s %s open", f.Arg(0), f.Arg(1))
+	}
+	return err
+}
+
+// checkPort fails if a port is closed, or belongs to this container while its node is not ready. An open port
+// proves too little, because a node listens before it is ready, so that early clients wait.
+func (a *app) checkPort(ctx context.Context, host, port string) error {
+	local, err := dialPort(ctx, host, port)
 	if local && a.env(httpVariable, "") != config.HTTPOff {
 		err = a.checkNode(ctx, "", "")
 		if e, ok := errors.AsType[*url.Error](err); ok && !e.Timeout() {
@@ -266,9 +303,6 @@ func (a *app) netcat(ctx context.Context, args []string) error {
 	}
 	if err != nil {
 		return errors.New(err.Error()) // for the exit code 1
-	}
-	if f.Changed("verbose") {
-		a.say("%s %s open", f.Arg(0), f.Arg(1))
 	}
 	return nil
 }

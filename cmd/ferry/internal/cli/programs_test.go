@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -41,6 +43,58 @@ func TestHealthChecksOfRabbitMQFollowTheNode(t *testing.T) {
 	require.Equal(t, ExitFailed, run("rabbitmq-diagnostics check_protocol_listener nothing").code)
 }
 
+func TestCurlFailsWhileTheNodeIsNotReady(t *testing.T) {
+	var ready atomic.Bool
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch user, password, _ := r.BasicAuth(); {
+		case !ready.Load():
+			http.Error(w, "not ready: why", http.StatusServiceUnavailable)
+		case r.URL.Path == "/moved":
+			http.Redirect(w, r, "/missing", http.StatusFound)
+		case r.URL.Path == "/missing":
+			http.NotFound(w, r)
+		default:
+			fmt.Fprint(w, r.Method, user, password, r.Header.Get("X"), r.PostFormValue("b"))
+		}
+	}))
+	defer node.Close()
+	addr := node.Listener.Addr().String()
+	run := func(line string) ran {
+		return ferry(t, imageEnv(t, httpVariable, addr), "", strings.Fields("curl -m 60 "+strings.Replace(line, "NODE", addr, 1))...)
+	}
+	for line, want := range map[string]string{
+		"-fsS http://NODE/":                           "^GET$",
+		"NODE -u 1:2 -H X:3 -d a=0 -d b=4":            "^POST1234$",
+		"-i -X PUT NODE":                              "(?s)^HTTP/1.1 200 OK\r\n.*\r\n\r\nPUT$",
+		"-I NODE/moved":                               "(?s)^HTTP/1.1 302.*\r\n\r\n$",
+		`-sLo /dev/null -w %{http_code}\n NODE/moved`: "^404\n$",
+	} {
+		ready.Store(false)
+		require.Equal(t, ran{ExitFailed, "", "ferry: not ready: why\n"}, run(line), line)
+		ready.Store(true)
+		got := run(line)
+		require.Equal(t, ExitOK, got.code, line)
+		require.Regexp(t, want, got.out, line)
+	}
+	require.Equal(t, ExitFailed, run("-f NODE/missing").code)
+}
+
+func TestDevTCPOfBashSucceedsOnlyIfNetcatDoes(t *testing.T) {
+	for _, script := range []string{
+		"</dev/tcp/host/PORT", "echo > /dev/tcp/host/PORT || exit 1", "exec 3<>/dev/tcp/host/PORT && exec 3>&-",
+		`p=PORT; cat </dev/null >"/dev/tcp/host/${p}"`, "(:> /dev/tcp/host/PORT) &>/dev/null",
+	} {
+		for port, open := range map[string]bool{"1": true, "2": false} {
+			args, err := bashToSh([]string{"-c", `nc() { [ "$*" = "-z host 1" ]; }; ` + strings.Replace(script, "PORT", port, 1)})
+			require.NoError(t, err)
+			require.NotContains(t, args[1], "/dev/tcp")
+			require.Equal(t, open, exec.Command("sh", args...).Run() == nil, args)
+		}
+	}
+	_, err := bashToSh([]string{"-ec", "exec 3<>/dev/tcp/host/1; echo GET >&3"})
+	require.ErrorContains(t, err, ">&3")
+}
+
 func TestOtherCommandsOfRabbitMQAreRefusedWithOurs(t *testing.T) {
 	for line, want := range map[string]string{
 		"rabbitmqctl add_user shop --s3cret":       "`ferry user add`",
@@ -50,6 +104,12 @@ func TestOtherCommandsOfRabbitMQAreRefusedWithOurs(t *testing.T) {
 		"rabbitmq-diagnostics check_port_listener": "number of arguments",
 		"rabbitmq-plugins enable rabbitmq_stomp":   `"rabbitmq_stomp"`,
 		"-Dconfig.file=/other.conf":                "/opt/elasticmq.conf",
+		"curl -u a:s3cret --retry 3 localhost":     "--retry",
+		"curl -sk localhost":                       "'k'",
+		"curl -o page localhost":                   "--output",
+		"curl -w %{time_total} localhost":          "--write-out",
+		"curl -d @file localhost":                  "--data",
+		"curl localhost || exit 1":                 "CMD-SHELL",
 		"rabbitmq-server -detached":                "`ferry dev`",
 	} {
 		got := ferry(t, imageEnv(t), "", strings.Fields(line)...)
