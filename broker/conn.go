@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -36,6 +37,7 @@ type conn struct {
 	identity  clientIdentity
 	heartbeat time.Duration
 	records   recordForm
+	knows     command.Version // see transport.Hello.MachineVersion
 
 	routes bool          // see transport.Hello
 	home   uint32        // the group in which the client works if it does not route

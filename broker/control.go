@@ -58,6 +58,9 @@ func control(ctx context.Context, c *conn, r rights, m *transport.Control) (tran
 	case transport.ControlCloseConnection:
 		return transport.QueryReply{}, closeConnection(ctx, b, m)
 	case transport.ControlSetAccess, transport.ControlSetExtras, transport.ControlSetUsers, transport.ControlSetCertificates:
+		if err := c.checkOldPolicies(r.rules, m); err != nil {
+			return transport.QueryReply{}, err
+		}
 		return changeUsers(ctx, b.comparer, m.Kind, m.Body)
 	}
 	return b.o.Admin.Control(ctx, *m)

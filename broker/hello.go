@@ -96,7 +96,7 @@ func (c *conn) negotiate(h *transport.Hello) error {
 	case h.Compression != "":
 		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
 	}
-	c.version, c.routes = transport.Version, h.Routes
+	c.version, c.routes, c.knows = transport.Version, h.Routes, command.Version(h.MachineVersion)
 	c.frameMax, c.large = min(c.b.o.FrameMax, transport.FrameMax), h.FrameMax >= transport.LargeFrameMax
 	if h.FrameMax != 0 {
 		if least := c.b.o.smallMax() + frameSlack; int(h.FrameMax) < least {

@@ -107,6 +107,10 @@ func (in *intake) submit(o *operation, x command.Command) (transport.Result, boo
 		e := in.c.deny(o.describe(x), why)
 		return frames.Refusal(e.Code, e.Message), false
 	}
+	if err := in.checkOldClient(x); err != nil {
+		e := transport.AsError(err)
+		return frames.Refusal(e.Code, e.Message), false
+	}
 	if r, ok := in.count(x); !ok {
 		return r, false
 	}

@@ -115,6 +115,7 @@ func shakeHands(ctx context.Context, conn *transport.Conn, o *options, c Credent
 		VersionMin: transport.Version, VersionMax: transport.Version,
 		Client: clientVersion, Name: o.name, FrameMax: transport.LargeFrameMax,
 		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted, Routes: true, Envelopes: o.envelopes,
+		MachineVersion: versionKnown,
 	}
 	if !c.Token.IsZero() {
 		hello.Auth, hello.AuthData = transport.AuthToken, []byte(c.Token.Reveal())

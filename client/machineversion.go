@@ -8,6 +8,9 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// versionKnown is the value of transport.Hello.MachineVersion.
+const versionKnown = 5
+
 // versionDoors is the first machine version with takes, watches and queue options.
 const versionDoors = 3
 

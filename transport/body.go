@@ -31,6 +31,9 @@ type Hello struct {
 
 	Routes    bool // the client finds the shard of each name by itself, and wants OpLayout
 	Envelopes bool // the client reads records of version 2; for others the node converts them
+	// MachineVersion is the newest one whose settings the client knows; 0 up to version 4. The node refuses
+	// a change that would erase a later setting.
+	MachineVersion uint16
 }
 
 // HelloOK has the settings of the connection.

@@ -273,8 +273,8 @@ func (p *plan) withDoorLabels(want, have map[string]string) map[string]string {
 			}
 		}
 	}
-	if keys, ok := have[declaration.BindingKeysLabel]; ok {
-		all[declaration.BindingKeysLabel] = keys
+	if keys, ok := have[vhost.BindingKeysLabel]; ok {
+		all[vhost.BindingKeysLabel] = keys
 	}
 	maps.Copy(all, want)
 	// The import of 0.4.0 added x-queue-type to every queue, and only the file knows which of them had it.

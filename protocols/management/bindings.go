@@ -36,13 +36,13 @@ func propertiesKey(b *client.Binding, imported bool) string {
 	return cmp.Or(key, "~")
 }
 
-// isImported reports whether a binding has arguments, and its destination has declaration.BindingKeysLabel.
+// isImported reports whether a binding has arguments, and its destination has vhost.BindingKeysLabel.
 func (c *call) isImported(b *client.Binding) (bool, error) {
 	if len(b.Arguments) == 0 || b.Destination == api.HiddenName {
 		return false, nil
 	}
 	labels, err := c.labelsOf(b.Destination, b.ToExchange)
-	return labels[declaration.BindingKeysLabel] != "", err
+	return labels[vhost.BindingKeysLabel] != "", err
 }
 
 // end is a queue or exchange with its labels.

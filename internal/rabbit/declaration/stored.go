@@ -56,11 +56,6 @@ func (d Declaration) withIgnored(known []argument, given table.Table) Declaratio
 	return d.with(fieldIgnored, table.Text(given.Sorted().String()))
 }
 
-// BindingKeysLabel marks a queue or exchange that an import has created as the destination of bindings with
-// arguments. The management API gives these RabbitMQ's properties_key, by which Terraform's state knows them.
-// An existing destination never gets the label, because a state may have our own keys of its bindings.
-const BindingKeysLabel = "amqp.binding-keys"
-
 // ShownAs returns the declaration of a queue that reads back with the given arguments, which may name its
 // type differently or not at all.
 func (d Declaration) ShownAs(given table.Table) Declaration {

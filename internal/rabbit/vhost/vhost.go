@@ -30,6 +30,11 @@ const NameLabel = "amqp.name"
 // DeclarationLabel is the label that keeps the declaration of a queue or exchange, as JSON.
 const DeclarationLabel = "amqp.declaration"
 
+// BindingKeysLabel marks a queue or exchange that an import has created as the destination of bindings with
+// arguments. The management API gives these RabbitMQ's properties_key, by which Terraform's state knows them.
+// An existing destination never gets the label, because a state may have our own keys of its bindings.
+const BindingKeysLabel = "amqp.binding-keys"
+
 // AtLeastOnce is in the DeclarationLabel of a queue with this strategy, by an argument or by a policy. No text
 // value can contain it, because JSON escapes quotes. The state machine looks for it, so it never changes.
 const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`

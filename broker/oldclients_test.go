@@ -1,0 +1,97 @@
+package broker
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// oldAndNew returns a client of 0.4.0 and a current one, at a follower.
+func oldAndNew(t *testing.T, v command.Version) (old, current *testClient) {
+	p := newPair(t)
+	p.g.raise(v)
+	current = connectTo(t, p.b)
+	current.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, MachineVersion: uint16(command.VersionCurrent)})
+	current.nextOp(transport.OpHelloOK)
+	current.ok(transport.OpOpen, transport.Open{Session: sessionID(2)})
+	current.attach(2, 1)
+	return attached(t, p.b, 1), current
+}
+
+func TestAnOldClientErasesNothingNewInAQueue(t *testing.T) {
+	declared := func(fields string) api.QueueOptions {
+		return api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"x-queue-type":"quorum"` + fields + "}"}}}
+	}
+	plain, retries := api.OptionsChange{Set: declared("")}, declared(`,"x-delayed-retry-min":5`)
+	noPriorities := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxPriority: api.Limit{Set: true}}}}
+	for name, tc := range map[string]struct {
+		version command.Version
+		has     api.QueueOptions
+		change  api.OptionsChange
+		want    api.Code
+	}{
+		"priorities":        {5, declared(""), noPriorities, api.CodeInvalid},
+		"retry argument":    {5, retries, plain, api.CodeInvalid},
+		"declaration":       {5, retries, api.OptionsChange{RemoveLabels: []string{vhost.DeclarationLabel}}, api.CodeInvalid},
+		"new policy key":    {5, declared(`,"policy_definition":{"delayed-retry-min":5}`), plain, api.CodeInvalid},
+		"FerryMQ's keys":    {5, declared(`,"policy_settings":{"breaker":true}`), plain, api.CodeInvalid},
+		"binding keys":      {5, api.QueueOptions{Labels: []api.Label{{Name: vhost.BindingKeysLabel, Value: "rabbitmq"}}}, api.OptionsChange{RemoveLabels: []string{vhost.BindingKeysLabel}}, api.CodeInvalid},
+		"old policy key":    {5, declared(`,"policy_definition":{"max-length":1}`), plain, api.CodeOK},
+		"other option":      {5, retries, api.OptionsChange{RemoveTarget: true}, api.CodeOK},
+		"native priorities": {5, api.QueueOptions{}, noPriorities, api.CodeOK},
+		"during an upgrade": {4, declared(""), noPriorities, api.CodeOK},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			old, current := oldAndNew(t, tc.version)
+			change := func(c *testClient) api.Code {
+				return c.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: c.header(), Queue: "q", Change: api.QueueChange{Options: tc.change}})
+			}
+			require.Equal(t, api.CodeNotFound, change(old), name)
+			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: "q", Options: &tc.has})
+			require.Equal(t, tc.want, change(old), name)
+			require.Equal(t, tc.want, old.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: old.header(), Queue: "q", Change: tc.change}), name)
+			require.Equal(t, api.CodeOK, change(current), name)
+		})
+	}
+}
+
+func TestAnOldClientPrunesNoConsistentHashExchange(t *testing.T) {
+	for kind, want := range map[api.ExchangeType]api.Code{api.ExchangeConsistentHash: api.CodeInvalid, api.ExchangeTopic: api.CodeOK} {
+		synctest.Test(t, func(t *testing.T) {
+			old, current := oldAndNew(t, versionGuarded)
+			b := api.Binding{Source: "x", Destination: "q", Key: "1"}
+			current.create("q")
+			current.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: current.header(), Name: "x", Exchange: api.Exchange{Type: kind}})
+			current.ok(transport.OpBind, transport.Bind{OpHeader: current.header(), Binding: b})
+			require.Equal(t, want, old.outcome(transport.OpUnbind, transport.Unbind{OpHeader: old.header(), Binding: b}))
+			require.Equal(t, want, old.outcome(transport.OpExchangeDelete, transport.ExchangeDelete{OpHeader: old.header(), Name: "x"}))
+		})
+	}
+}
+
+func TestAnOldClientChangesNoPolicyInAVhostWithNewKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, current := oldAndNew(t, versionGuarded)
+		set := func(c *testClient, vhost, name, definition string) api.Code {
+			var d transport.AccessDocument
+			c.ask(transport.Query{Kind: transport.QueryAccess}, &d)
+			x, _ := access.ParseExtras(d.Extras) // there are none at first
+			x.SetPolicy(access.Policy{Vhost: vhost, Name: name, Owner: access.AnonymousUser, Definition: []byte(definition)})
+			d = transport.AccessDocument{Revision: d.FullRevision, Extras: x.Encode()}
+			return c.outcome(transport.OpControl, transport.Control{Kind: transport.ControlSetExtras, Body: d.AppendTo(nil)})
+		}
+		require.Equal(t, api.CodeOK, set(current, "a", "p", `{"delayed-retry-min":5}`))
+		require.Equal(t, api.CodeInvalid, set(old, "a", "p", `{}`))
+		require.Equal(t, api.CodeInvalid, set(old, "a", "other", `{}`))
+		require.Equal(t, api.CodeOK, set(old, "b", "p", `{"ha-mode":"all","max-length":1}`))
+		require.Equal(t, api.CodeOK, set(old, "b", "p", `{}`))
+		require.Equal(t, api.CodeOK, set(current, "a", "p", `{}`))
+	})
+}
