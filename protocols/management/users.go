@@ -268,7 +268,7 @@ func deletePermission(c *call) error { return c.setPermission(nil) }
 
 // setPermission sets the permission that the path names, or with nil removes it.
 func (c *call) setPermission(p *access.Permission) error {
-	var existed bool
+	var existed, kept bool
 	err := c.changeAccounts(func(all accounts) ([]string, error) {
 		a, err := all.find(c.path["name"])
 		if err != nil && p != nil {
@@ -280,7 +280,7 @@ func (c *call) setPermission(p *access.Permission) error {
 			return nil, errNotFound
 		}
 		// Terraform's examples give their own login a permission, and delete it before they delete the vhost.
-		if p == nil && a.Admin && a.Name != c.user() {
+		if kept = p == nil && a.Admin; kept && a.Name != c.user() {
 			return nil, door.Invalid("user %s is an administrator, and so has all rights in every vhost: first remove the tag administrator", a.Name)
 		}
 		notes, err := a.SetPermission(c.vhost, p)
@@ -289,5 +289,8 @@ func (c *call) setPermission(p *access.Permission) error {
 		}
 		return notes, nil
 	})
+	if kept {
+		return c.answer(object{"revoked": false, "warning": permission.KeepsAll}, err)
+	}
 	return c.done(!existed, err)
 }

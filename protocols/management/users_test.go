@@ -91,11 +91,28 @@ func TestAChangeOfUsersStopsNoBindingAndKeepsAnAdministrator(t *testing.T) {
 	ops.want(403, "GET users")
 	c.want(201, "PUT permissions/%2F/ops"+permitsAll)
 	require.Contains(t, c.want(400, "DELETE permissions/%2F/ops").text, "remove the tag")
-	ops.want(204, "DELETE permissions/%2F/ops")
+	require.Contains(t, ops.want(200, "DELETE permissions/%2F/ops").text, `"revoked":false,"warning":"an administrator keeps all rights`)
+	ops.get("permissions/%2F/ops").has(permitsAll)
 	ops.want(204, "DELETE users/guest")
 	for _, request := range []string{"DELETE users/ops", `PUT users/ops {"tags": ""}`} {
 		require.Contains(t, ops.want(400, request).text, "administ")
 	}
+}
+
+func TestAnyRightAllowsToDeclareAQueueAgainButNotToChangeIt(t *testing.T) {
+	c, n := start(t)
+	c.want(201, "PUT queues/%2F/q")
+	c.want(201, "PUT users/reader"+userBody(""))
+	c.want(201, "PUT permissions/%2F/reader"+permits("", "", ".*"))
+	conn, err := amqp.Dial(strings.Replace(n.URL, "guest:guest", "reader:secret", 1))
+	require.NoError(t, err)
+	defer conn.Close()
+	ch, err := conn.Channel()
+	require.NoError(t, err)
+	_, err = ch.QueueDeclare("q", true, false, false, false, nil)
+	require.NoError(t, err, "0.4.0 has promised it")
+	_, err = ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-max-length": 1})
+	require.ErrorContains(t, err, "inequivalent")
 }
 
 func TestAProgramMayDoExactlyWhatItsPermissionsAllowInRabbitMQ(t *testing.T) {

@@ -12,6 +12,9 @@ import (
 
 const anyName = ".*"
 
+// KeepsAll says why deleting the permission of an administrator revokes nothing.
+const KeepsAll = "an administrator keeps all rights in every vhost: remove the tag administrator"
+
 // Account is an existing user as RabbitMQ's tools see it. Its methods change the user and the password.
 type Account struct {
 	*access.User
@@ -148,7 +151,7 @@ func (a Account) applyTags() []string {
 func (a Account) SetPermission(v vhost.Name, p *access.Permission) (notes []string, _ error) {
 	if a.Admin {
 		if p == nil {
-			notes = append(notes, "an administrator keeps all rights in every vhost: remove the tag administrator")
+			notes = append(notes, KeepsAll)
 		} else if !a.hasExactly(*p) {
 			return nil, fmt.Errorf("user %s is an administrator, and so has all rights in every vhost: give .* or remove the tag administrator", a.Name)
 		}
