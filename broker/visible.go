@@ -97,7 +97,7 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 // names cannot stand for it, because that also shows the queues of other virtual hosts.
 func (r rights) monitors() bool {
 	a := r.user.RabbitMQ
-	return a != nil && len(r.user.Look) > 0 && (slices.Contains(a.Tags, "monitoring") || slices.Contains(a.Tags, "administrator"))
+	return a != nil && (slices.Contains(a.Tags, "monitoring") || slices.Contains(a.Tags, "administrator"))
 }
 
 // visiblePage reads a list until it has a full page of visible items, because a client continues

@@ -101,8 +101,9 @@ func TestTheTagMonitoringShowsAllConnectionsAndNoFurtherQueue(t *testing.T) {
 	n.Dial()
 	for tag, connections := range map[string]string{"monitoring": "1", "management": "0"} {
 		c.want(201, "PUT users/"+tag+` {"password": "p", "tags": "`+tag+`"}`)
-		c.want(201, "PUT permissions/shop/"+tag+permits("^$", "^$", "^$"))
 		monitor := tool{t, c.node, tag, "p"}
+		monitor.get("connections").has(`{"#": ` + connections + `}`)
+		c.want(201, "PUT permissions/shop/"+tag+permits("^$", "^$", "^$"))
 		monitor.get("connections").has(`{"#": ` + connections + `}`)
 		monitor.get("overview").has(`{"object_totals.queues": 0, "object_totals.connections": ` + connections + `}`)
 	}
