@@ -38,6 +38,7 @@ type caller struct {
 	principal access.Principal
 	door      Door
 	remote    string
+	channels  func() int // nil unless the door is AMQP
 }
 
 // isSampler reports whether the console uses the connection to read in the background. Such a
@@ -158,8 +159,8 @@ func asDenied(err error) error {
 
 // ServeAs serves a client inside of this process with the rights of a principal that the caller has
 // authenticated. It reads the preface, and returns when the connection is closed. remote is the
-// address for the audit log, and "" for a sampler of the console.
-func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote string) {
+// address for the audit log, and "" for a sampler of the console. channels counts those of an AMQP client, or is nil.
+func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote string, channels func() int) {
 	timeout := time.AfterFunc(b.o.HelloTimeout, func() { _ = nc.Close() })
 	preface, err := transport.ReadPreface(nc)
 	timeout.Stop()
@@ -170,7 +171,7 @@ func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote stri
 		b.end(transport.NewConn(nc, transport.ConnOptions{}), err)
 		return
 	}
-	serve(b, nc, preface, caller{principal: p, door: door, remote: remote})
+	serve(b, nc, preface, caller{principal: p, door: door, remote: remote, channels: channels})
 }
 
 // Rules returns the current rules. While this node does not know them, only the built-in

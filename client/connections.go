@@ -38,6 +38,8 @@ type ConnectionInfo struct {
 	Workload
 
 	Door string // how the client came in: "tcp", "http", "sqs", "amqp", "management" or "console"; "" at a node with an older build
+
+	Channels int // that an AMQP client has open; 0 at a node with an older build
 }
 
 // ConsumerInfo describes a consumer of a queue.
@@ -106,7 +108,7 @@ func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOptio
 		return ConnectionInfo{
 			ID: id, Node: i.Node, Name: i.Name, User: i.User, Door: i.Door, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
-			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work),
+			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work), Channels: int(i.Channels),
 		}, id
 	})
 }

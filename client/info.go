@@ -90,6 +90,9 @@ type QueueInfo struct {
 	unreadyBytes, refusedLetters, refusedBytes uint64 // see api.QueueInfo
 }
 
+// ReadyBytes returns the part of Bytes that ready messages have. An older node may count all bytes as ready.
+func (q QueueInfo) ReadyBytes() uint64 { return q.Bytes - q.unreadyBytes }
+
 // QueueLimit is a limit of a queue, how much of it is used, and what the queue does when it is reached.
 type QueueLimit = api.QueueLimit
 
@@ -100,7 +103,7 @@ func (q QueueInfo) Limits() []QueueLimit {
 		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules},
 		api.QueueUse{
 			Messages: q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked, Bytes: q.Bytes,
-			Ready: q.Ready, ReadyBytes: q.Bytes - q.unreadyBytes, RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
+			Ready: q.Ready, ReadyBytes: q.ReadyBytes(), RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
 		})
 }
 

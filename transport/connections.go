@@ -56,6 +56,7 @@ type ConnectionInfo struct {
 	Work                   Workload `body:"required"`
 	User                   string
 	Door                   string // "tcp", "http", "sqs", "amqp", "management" or "console"
+	Channels               uint32 // of an AMQP client
 }
 
 // NodeFault is a node whose connections are missing in a list.

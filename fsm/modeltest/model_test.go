@@ -354,11 +354,12 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	}
 	i.Redelivered, i.Taken, i.Copies = q.redelivered, q.taken, q.copies
 	i.Groups, i.GroupsParked = q.groups()
+	i.UnreadyBytes = q.bytes() - q.readyUse().bytes
 	i.UniqueIDs, _ = q.countJobs()
 	i.Replaced, i.AMQPDeclaration = q.replaced, q.options.labels[vhost.DeclarationLabel]
 	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set {
 		refused := onlyIf(q.refusesForLetters(), q.withRefused(amount{}))
-		i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = q.bytes()-q.readyUse().bytes, refused.messages, refused.bytes
+		i.RefusedLetters, i.RefusedBytes = refused.messages, refused.bytes
 	}
 	for _, msg := range q.messages {
 		i.ForwardedLetters += onlyIf(msg.origin != nil, uint64(1))

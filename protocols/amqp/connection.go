@@ -108,8 +108,8 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	defer cancel()
 	c.session, err = p.connect(ctx, sessionOptions{
 		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote, memory: c.accounts.idle,
-		name:    cmp.Or(textIn(c.properties, "connection_name"), c.shared.Product),
-		blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
+		name:     cmp.Or(textIn(c.properties, "connection_name"), c.shared.Product),
+		channels: c.channels.count, blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
 	})
 	if err != nil {
 		c.giveUp()
@@ -342,6 +342,12 @@ func (s *channelSet) get(number uint16) *openChannel {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.all[number]
+}
+
+func (s *channelSet) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.all)
 }
 
 // add creates a channel, and returns false after close.

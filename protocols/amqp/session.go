@@ -62,6 +62,7 @@ type sessionOptions struct {
 	remote    string
 	memory    *budget.Account     // has enough for one pipe
 	name      string              // for lists of connections
+	channels  func() int          // likewise
 	blocked   func(reason string) // "" when publishes go on
 	ended     func(*frame.Error)  // the session cannot go on
 }
@@ -76,7 +77,7 @@ type brokerSession struct {
 }
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
-	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
+	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, channels: o.channels, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
 	// If an operator closes a connection that has no session yet, the client would only dial again.
 	onState := func(_ client.State, err error) {
 		if errors.Is(err, client.ErrSessionExpired) {
@@ -175,9 +176,10 @@ func isDeclaration(id frame.ID) bool {
 
 // pipes are the connections of one client.Conn to the broker, one for each shard.
 type pipes struct {
-	node   Node
-	remote string
-	memory *budget.Account
+	node     Node
+	remote   string
+	channels func() int
+	memory   *budget.Account
 
 	mu        sync.Mutex
 	principal access.Principal
@@ -193,7 +195,7 @@ type pipe struct {
 func (ps *pipes) dial(context.Context, string) (net.Conn, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	nc, err := ps.node.Dial(ps.principal, ps.remote)
+	nc, err := ps.node.Dial(ps.principal, ps.remote, ps.channels)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ func overview(c *call) error {
 	}
 	var messages counts
 	var traffic stats
-	objects := map[string]int{"queues": 0, "exchanges": 0, "consumers": 0, "connections": 0}
+	objects := map[string]int{"queues": 0, "exchanges": 0, "consumers": 0, "connections": 0, "channels": 0}
 	for _, h := range hosts {
 		messages = counts{messages.Messages + h.Messages, messages.Ready + h.Ready, messages.Unacked + h.Unacked}
 		traffic.add(h.Stats)
@@ -28,7 +28,12 @@ func overview(c *call) error {
 		objects["exchanges"] += h.exchanges + len(builtInExchanges)
 		objects["consumers"] += h.consumers
 	}
-	if err := c.eachConnection(func(*client.ConnectionInfo) error { objects["connections"]++; return nil }); err != nil {
+	err = c.eachConnection(func(i *client.ConnectionInfo) error {
+		objects["connections"]++
+		objects["channels"] += i.Channels
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	var types []object
@@ -117,10 +122,12 @@ func showNode(c *call) error {
 	return c.answer(all[c.path["name"]], err)
 }
 
-// eachConnection visits the connections of AMQP clients.
+// eachConnection visits the connections of AMQP clients. The broker lists each once for every shard that it uses.
 func (c *call) eachConnection(visit func(*client.ConnectionInfo) error) error {
+	seen := map[[2]string]bool{}
 	for i, err := range c.conn.Connections(c.Context()) {
-		if err == nil && i.Door == "amqp" {
+		if socket := [2]string{i.Node, i.Addr}; err == nil && i.Door == "amqp" && !seen[socket] {
+			seen[socket] = true
 			err = visit(&i)
 		}
 		if err != nil {
@@ -135,7 +142,7 @@ func addConnections(l *list) error {
 	return l.eachConnection(func(i *client.ConnectionInfo) error {
 		return l.add(i.ID, func() any {
 			host, port := splitAddress(i.Addr)
-			return object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1",
+			return object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
 				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
 
@@ -92,6 +93,28 @@ func TestMonitorsCountEachPublishOnceAndEachDeliveryByItsKind(t *testing.T) {
 		c.get(sum).has(`{"message_stats.publish": 1, "message_stats.deliver": 2, "message_stats.get": 3, "message_stats.deliver_get": 5,
 			"message_stats.redeliver": 1, "message_stats.ack": 1}`)
 	}
+}
+
+func TestMonitorsSeeChannelsAndReadyBytes(t *testing.T) {
+	c, n := start(t)
+	c.want(201, "PUT queues/%2F/q")
+	require.NoError(t, n.Conn.CreateQueue(t.Context(), "elsewhere", client.QueueSettings{Durability: client.DurabilityMemory}))
+	for range 3 {
+		c.want(200, `POST exchanges/%2F/amq.default/publish {"routing_key": "q", "payload": "x"}`)
+	}
+	conn := n.Dial()
+	for _, queue := range []string{"q", "elsewhere"} { // in two shards
+		ch, err := conn.Channel()
+		require.NoError(t, err)
+		_, _, err = ch.Get(queue, false)
+		require.NoError(t, err)
+	}
+	c.get("overview").has(`{"object_totals.connections": 1, "object_totals.channels": 2}`)
+	c.get("connections").has(`{"#": 1, "0.channels": 2}`)
+	q := c.get("queues/%2F/q")
+	each := q.at("message_bytes").(float64) / 3
+	require.Positive(t, each)
+	require.Equal(t, 2*each, q.at("message_bytes_ready"))
 }
 
 func TestTheTagMonitoringShowsAllConnectionsAndNoFurtherQueue(t *testing.T) {

@@ -153,7 +153,7 @@ func TestTelegrafFindsAllItsObjectsWithShards(t *testing.T) {
 	_, err := n.Conn.Publish(t.Context(), "native", client.Message{})
 	require.NoError(t, err)
 	c.get("overview").has(`{"queue_totals.messages": 1, "message_stats.publish": 1,
-		"object_totals": {"queues": 2, "exchanges": 12, "consumers": 0, "connections": 1}}`)
+		"object_totals": {"queues": 2, "exchanges": 12, "consumers": 0, "connections": 1, "channels": 0}}`)
 	c.get("nodes").has(`{"#": 1, "0.name": "n1", "0.running": true, "0.mem_alarm": false, "0.partitions": []}`)
 	require.IsType(t, 0.0, c.get("nodes/n1/memory").at("memory.total"))
 	c.want(404, "GET nodes/n2")
