@@ -17,6 +17,8 @@ type action struct {
 	danger bool   // it deletes something
 	// on are the values that name its object. A page gives them, and the form passes them on.
 	on []string
+	// names are the fields of its form in which the user names a queue or exchange.
+	names []string
 	// may reports whether the user is expected to have the rights. The node decides.
 	may     func(c *caller, on url.Values) bool
 	command func(on url.Values) *remedy.Command // that does the same
@@ -34,9 +36,10 @@ var (
 
 // actions has all that the console can change.
 var actions = map[string]*action{
-	"create": {label: "New queue", may: mayCreate, command: ferry("queue create", "queue"), ask: askNewQueue, do: createQueue},
+	"create": {label: "New queue", may: mayCreate, command: ferry("queue create", "queue"), ask: askNewQueue, do: createQueue,
+		names: []string{"queue", "dead-letter-to", "dead-letter-exchange"}},
 	"settings": {label: "Change settings", on: onQueue, may: manages("queue"), command: ferry("queue update", "queue"),
-		ask: askSettings, do: changeSettings},
+		ask: askSettings, do: changeSettings, names: []string{"dead-letter-to", "dead-letter-exchange"}},
 	"pause": {label: "Pause", on: onQueue, may: manages("queue"), command: ferry("queue pause", "queue"),
 		do: switchQueue("is paused.", (*client.Conn).PauseQueue)},
 	"resume": {label: "Resume", on: onQueue, may: manages("queue"), command: ferry("queue resume", "queue"),
@@ -60,7 +63,7 @@ var actions = map[string]*action{
 	"message-return": {label: "Redrive", on: onMessages, may: mayMove, command: flagged(ferry("message move", "queue", "id"), "--reset"),
 		ask: askReturn, do: returnMessages},
 	"message-move": {label: "Move", on: onMessages, may: mayMove, command: flagged(ferry("message move", "queue", "id"), "--to", "QUEUE"),
-		ask: askMove, do: moveMessages},
+		ask: askMove, do: moveMessages, names: []string{"to"}},
 	"message-edit": {label: "Edit", on: onMessages, may: mayEdit, command: flagged(ferry("message edit", "queue", "id"), "--file", "FILE"),
 		ask: askBody, do: editMessage},
 	"message-delete": {label: "Delete", danger: true, on: onMessages, may: manages("queue"), command: ferry("message delete", "queue", "id"),
@@ -73,14 +76,17 @@ var actions = map[string]*action{
 	"subscribe": {label: "New subscription", on: []string{"topic"}, may: maySubscribe, command: ferry("topic subscribe", "topic", "queue"),
 		ask: askSubscription, do: subscribe},
 
-	"exchange-create": {label: "New exchange", may: mayCreate, command: ferry("exchange create", "exchange"), ask: askNewExchange, do: createExchange},
+	"exchange-create": {label: "New exchange", may: mayCreate, command: ferry("exchange create", "exchange"), ask: askNewExchange, do: createExchange,
+		names: []string{"exchange", "alternate"}},
 	"exchange-delete": {label: "Delete", danger: true, on: []string{"exchange"}, may: manages("exchange"), command: ferry("exchange delete", "exchange"),
 		ask: askDeleteExchange, do: deleteExchange},
-	"bind": {label: "New binding", may: mayCreate, command: ferry("exchange bind", "exchange", "destination"), ask: askBinding, do: bind},
+	"bind": {label: "New binding", may: mayCreate, command: ferry("exchange bind", "exchange", "destination"), ask: askBinding, do: bind,
+		names: []string{"exchange", "destination"}},
 	"unbind": {label: "Delete", danger: true, on: []string{"exchange", "destination", "to-exchange", "key", "arguments"}, may: mayUnbind,
 		ask: askUnbind, do: unbind},
 
-	"schedule-add":    {label: "New schedule", may: mayCreate, command: newScheduleCommand, ask: askNewSchedule, do: addSchedule},
+	"schedule-add": {label: "New schedule", may: mayCreate, command: newScheduleCommand, ask: askNewSchedule, do: addSchedule,
+		names: []string{"target"}},
 	"schedule-change": {label: "Change", on: onSchedule, may: maySchedule, command: cronCommand("update"), ask: askSchedule, do: changeSchedule},
 	"schedule-run":    {label: "Run now", on: onSchedule, may: maySchedule, command: cronCommand("run"), do: runSchedule},
 	"schedule-pause": {label: "Pause", on: onSchedule, may: manages("target"), command: cronCommand("pause"),

@@ -92,7 +92,7 @@ func TestOverviewOfAShop(t *testing.T) {
 	b := startBrowser(t)
 	b.do(chromedp.EmulateViewport(1280, 835))
 	b.open(c.Nodes()[0], "")
-	b.waitFor("#findings", "invoices delivers nothing, and has 42 messages")
+	b.waitFor("#findings", "“invoices” delivers nothing, and has 42 messages")
 	require.NotContains(t, b.eval(`texts("#findings")`)[0], "orders")
 	b.screenshot("console", chromedp.CaptureScreenshot())
 }

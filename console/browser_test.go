@@ -124,7 +124,7 @@ func TestConsoleInABrowser(t *testing.T) {
 		b.waitFor("#findings", "Nothing needs you")
 		require.NoError(t, conn.CreateQueue(ctx, "mails", client.QueueSettings{}))
 		publish(t, conn, "mails", 30, script)
-		b.waitFor("#findings", "mails delivers nothing, and has 30 messages")
+		b.waitFor("#findings", "“mails” delivers nothing, and has 30 messages")
 		b.do(chromedp.Click("#findings summary"))
 		b.waitFor("#findings", "ferry message browse mails")
 	})

@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -16,6 +18,10 @@ type caller struct {
 	remote    string
 	sampler   *sampler
 	may       rights
+
+	names      words.Names
+	originals  map[string]string // the AMQP names that this request has learned, by native name
+	seenVhosts []vhost.Name      // see vhosts
 
 	conn    *client.Conn // nil until connected is called
 	release func()
@@ -57,7 +63,8 @@ func (c *Console) asCaller(serve func(*caller, http.ResponseWriter, *http.Reques
 }
 
 func (c *Console) identify(r *http.Request) (_ *caller, err error) {
-	from := &caller{console: c, remote: r.RemoteAddr}
+	from := &caller{console: c, remote: r.RemoteAddr, originals: map[string]string{}}
+	from.names = from.lookUpNames(r.Context())
 	if c.o.Users != nil {
 		if from.principal, err = c.o.Users.Identify(r, loginOf(r)); err != nil {
 			return nil, err

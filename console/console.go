@@ -63,7 +63,7 @@ func New(o Options) *Console {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	c := &Console{o: o}
 	c.samplers = startSamplers(&c.o)
-	c.pages = parsePages(c.samplers)
+	c.pages = parsePages()
 	mux := http.NewServeMux()
 	for pattern, handler := range c.routes() {
 		mux.Handle(pattern, handler)

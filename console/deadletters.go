@@ -52,6 +52,11 @@ func (c *caller) deadLetters(r *http.Request) (view, error) {
 	if source, own := strings.CutSuffix(d.Queue, api.DeadLetterSuffix); own {
 		q := c.sampler.last().queue(source)
 		title, d.Forwards = "Dead letters of "+c.title(source), q != nil && !q.KeepsLetters()
+		for _, e := range d.Errors {
+			if q != nil && e.Command != nil {
+				e.Command = e.Command.On(q.RedriveName())
+			}
+		}
 	}
 	return view{Page: "deadletters", Title: title, Live: true, Data: d}, nil
 }

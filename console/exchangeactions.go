@@ -58,7 +58,7 @@ func askNewExchange(*task) (*form.Form, error) {
 func createExchange(t *task) (outcome, error) {
 	name := t.name("exchange")
 	e := client.Exchange{Type: form.Parse(t.Input, "type", parseExchangeType), AutoDelete: t.On("auto-delete"), Internal: t.On("internal"), Delayed: t.On("delayed"),
-		HashHeader: t.Text("hash-header"), HashProperty: t.Text("hash-property")}
+		HashHeader: t.Text("hash-header"), HashProperty: t.Text("hash-property"), Labels: t.nameLabels(name)}
 	if t.On("memory") {
 		e.Durability = new(client.DurabilityMemory)
 	}
@@ -72,14 +72,14 @@ func createExchange(t *task) (outcome, error) {
 	if err == nil && found != client.Created {
 		return outcome{}, t.Wrong("exchange", "an exchange with this name exists already")
 	}
-	return done("The exchange " + shown(name) + " is created.").at(exchangePath(name)), err
+	return done("The exchange " + t.by.title(name) + " is created.").at(exchangePath(name)), err
 }
 
 func askDeleteExchange(t *task) (*form.Form, error) {
 	e, err := t.conn.Exchange(t.ctx, t.Text("exchange"))
-	f := &form.Form{Title: "Delete the exchange " + shown(e.Name) + " permanently?", Text: "Queues and their messages stay.",
+	f := &form.Form{Title: "Delete the exchange " + t.by.title(e.Name) + " permanently?", Text: "Queues and their messages stay.",
 		Loss: "This permanently deletes the exchange, its " + plural(e.Bindings, "binding") + ", and all bindings to it."}
-	return f.Add(typedField(e.Name)), err
+	return f.Add(t.typedField(e.Name)), err
 }
 
 func deleteExchange(t *task) (outcome, error) {
@@ -87,7 +87,7 @@ func deleteExchange(t *task) (outcome, error) {
 	if err := t.confirmed(name); err != nil {
 		return outcome{}, err
 	}
-	return done("The exchange " + shown(name) + " is deleted.").at(Path + "exchanges"), t.conn.DeleteExchange(t.ctx, name)
+	return done("The exchange " + t.by.title(name) + " is deleted.").at(Path + "exchanges"), t.conn.DeleteExchange(t.ctx, name)
 }
 
 func askBinding(t *task) (*form.Form, error) {
@@ -105,7 +105,7 @@ func bind(t *task) (outcome, error) {
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
-	return done(t.by.title(b.Destination) + " is bound to " + shown(b.Source) + "."), t.conn.Bind(t.ctx, b)
+	return done(t.by.title(b.Destination) + " is bound to " + t.by.title(b.Source) + "."), t.conn.Bind(t.ctx, b)
 }
 
 func parseArguments(text string) (table.Table, error) {
@@ -151,7 +151,7 @@ func askUnbind(t *task) (*form.Form, error) {
 		}
 		f := &form.Form{Title: "Delete this binding?", Text: "An auto-delete exchange ends with its last binding.",
 			Loss:  "This permanently deletes the binding. " + t.by.title(b.Destination) + " keeps its messages, and gets no more through it.",
-			Items: []string{"from " + shown(b.Source) + " to " + t.by.title(b.Destination)}}
+			Items: []string{"from " + t.by.title(b.Source) + " to " + t.by.title(b.Destination)}}
 		if b.Key != "" {
 			f.Items = append(f.Items, "key "+shown(b.Key))
 		}
@@ -168,6 +168,7 @@ func unbind(t *task) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	source := t.by.title(b.Source) // while it exists
 	existed, err := t.conn.UnbindIfBound(t.ctx, b)
 	if err != nil {
 		return outcome{}, err
@@ -180,7 +181,7 @@ func unbind(t *task) (outcome, error) {
 		return o, nil
 	}
 	if _, err := t.conn.Exchange(t.ctx, b.Source); errors.Is(err, client.ErrNotFound) { // by auto-delete, with its page
-		o.Text += " The exchange " + shown(b.Source) + " has ended with it."
+		o.Text += " The exchange " + source + " has ended with it."
 		return o.at(Path + "exchanges"), nil
 	}
 	return o, nil

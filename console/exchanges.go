@@ -1,22 +1,25 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // The pages of exchanges, and the bindings on the page of a queue.
 
 type exchangeRow struct {
 	client.ExchangeInfo
-	Original string // see originalName
+	Label string // its name in its vhost
 }
 
 type exchangesData struct {
@@ -26,7 +29,7 @@ type exchangesData struct {
 }
 
 var exchangeTable = table.Layout[exchangeRow]{Default: "name", Columns: map[string]table.Column[exchangeRow]{
-	"name":      table.Text(func(e *exchangeRow) string { return e.Name }),
+	"name":      table.Text(func(e *exchangeRow) string { return e.Label }),
 	"type":      table.Text(func(e *exchangeRow) string { return e.Type.String() }),
 	"bindings":  table.Number(func(e *exchangeRow) int { return e.Bindings }),
 	"alternate": table.Text(func(e *exchangeRow) string { return e.Alternate }),
@@ -41,17 +44,23 @@ func exchangesPage(c *caller, r *http.Request) (view, error) {
 		return upgradeView("Exchanges"), nil
 	}
 	d := exchangesData{Prefix: r.URL.Query().Get("prefix")}
-	rows, more, err := collect(conn.Exchanges(r.Context(), d.Prefix, client.MissingShards(&d.Lacks)), func(e client.ExchangeInfo) exchangeRow {
-		return exchangeRow{e, originalName(e.Name, e.Labels)}
-	})
+	rows, more, err := collect(func(yield func(client.ExchangeInfo, error) bool) {
+		// The cluster knows only native prefixes.
+		for e, err := range conn.Exchanges(r.Context(), cmp.Or(chosenVhost(r), vhost.Default).Prefix(), client.MissingShards(&d.Lacks)) {
+			wanted := err != nil || strings.HasPrefix(e.Name, d.Prefix) || strings.HasPrefix(vhost.Original(e.Name, e.Labels), d.Prefix)
+			if wanted && !yield(e, err) {
+				return
+			}
+		}
+	}, func(e client.ExchangeInfo) exchangeRow { return exchangeRow{e, vhost.Original(e.Name, e.Labels)} })
 	if err == nil {
-		d.list, err = arrange(r, exchangeTable, rows, more)
+		d.list, err = arrangeByVhost(c, r, exchangeTable, rows, more, func(e *exchangeRow) string { return e.Name })
 	}
 	return view{Page: "exchanges", Title: "Exchanges", Live: true, Offers: c.offers(nil, "exchange-create"), Data: d}, err
 }
 
 type exchangeData struct {
-	exchangeRow
+	client.ExchangeInfo
 	From, To bindingList
 }
 
@@ -69,11 +78,11 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d := exchangeData{
-		exchangeRow: exchangeRow{e, originalName(name, e.Labels)},
-		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).page(r, c, "out-"),
-		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).page(r, c, "in-"),
+		ExchangeInfo: e,
+		From:         bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).page(r, c, "out-"),
+		To:           bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).page(r, c, "in-"),
 	}
-	return view{Page: "exchange", Title: shown(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil
+	return view{Page: "exchange", Title: c.heading(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil
 }
 
 // bindingList is a table of bindings.

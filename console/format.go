@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -27,6 +28,8 @@ var functions = template.FuncMap{
 	"plural":  plural[uint64],
 	"uint":    func(n int) uint64 { return uint64(n) },
 	"name":    words.Name,
+	"quote":   words.Quote,
+	"vhost":   func(native string) string { return words.Name(string(vhost.Of(native))) },
 	"ferry":   remedy.Ferry,
 	"message": messagePath,
 	"reason":  reason,

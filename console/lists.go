@@ -2,9 +2,12 @@ package console
 
 import (
 	"iter"
+	"maps"
 	"net/http"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // listMax is the number of rows that a page reads from the cluster to sort them.
@@ -14,6 +17,9 @@ const listMax = 10_000
 type list[R any] struct {
 	table.Table[R]
 	More bool // the cluster has more rows than were read
+
+	Vhosts []vhost.Name // to choose from; nil: the list has no column and no filter for them
+	Vhost  vhost.Name   // the chosen one; "": all
 }
 
 // collect returns the first listMax rows of a list, and whether it has more. With an error, it returns
@@ -34,5 +40,32 @@ func arrange[R any](r *http.Request, l table.Layout[R], rows []R, more bool) (li
 	if err != nil {
 		return list[R]{}, inputf("%v", err)
 	}
-	return list[R]{t, more}, nil
+	return list[R]{Table: t, More: more}, nil
+}
+
+// chosenVhost returns the vhost to which a request limits its lists, or "".
+func chosenVhost(r *http.Request) vhost.Name { return vhost.Name(r.URL.Query().Get("vhost")) }
+
+// arrangeByVhost is like arrange, with a column and a filter for the vhost of each row's queue or exchange.
+func arrangeByVhost[R any](c *caller, r *http.Request, l table.Layout[R], rows []R, more bool, native func(*R) string) (list[R], error) {
+	all, chosen := c.vhosts(), chosenVhost(r)
+	var kept []R
+	for i := range rows {
+		v := vhost.Of(native(&rows[i]))
+		if all = withVhost(all, v); chosen == "" || v.Is(string(chosen)) {
+			kept = append(kept, rows[i])
+		}
+	}
+	l.Columns = maps.Clone(l.Columns)
+	l.Columns["vhost"] = table.Text(func(row *R) string { return string(vhost.Of(native(row))) })
+	page, err := arrange(r, l, kept, more)
+	if chosen != "" || !onlyDefault(all) {
+		page.Vhosts, page.Vhost = all, chosen
+	}
+	return page, err
+}
+
+// UnknownVhost reports whether the user sees nothing in the chosen vhost.
+func (l list[R]) UnknownVhost() bool {
+	return l.Vhost != "" && !slices.ContainsFunc(l.Vhosts, func(v vhost.Name) bool { return v.Is(string(l.Vhost)) })
 }

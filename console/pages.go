@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"html/template"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -34,6 +35,8 @@ type view struct {
 	Status   int     // 0: OK
 	Failure  string
 	Old      string // why the values are old
+
+	functions template.FuncMap // of its user
 }
 
 var errNoPage = errors.New("there is no such page")
@@ -45,7 +48,7 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 		status, v = statusOf(err), failureView(r, err)
 	}
 	o := &c.console.o
-	v.ReadOnly, v.Old = !o.Write, c.sampler.old()
+	v.ReadOnly, v.Old, v.functions = !o.Write, c.sampler.old(), c.nameFunctions()
 	v.Done = c.console.reports.get(c.principal.User, r.URL.Query().Get(reportParameter))
 	v.Node, v.Leader, v.Sharded = c.sampler.nodes()
 	if c.principal.User == access.AnonymousUser {
@@ -93,7 +96,8 @@ func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v vi
 		v.Nav = "queues"
 	}
 	var b bytes.Buffer
-	if err := c.pages[v.Page].ExecuteTemplate(&b, "layout.html", v); err != nil {
+	page := template.Must(c.pages[v.Page].Clone()) // only copies are executed, so it cannot fail
+	if err := page.Funcs(v.functions).ExecuteTemplate(&b, "layout.html", v); err != nil {
 		c.o.Logger.Error("console", "page", r.URL.Path, "err", err)
 		http.Error(w, "The page could not be written. The log of the node says why.", http.StatusInternalServerError)
 		return

@@ -1,16 +1,19 @@
 package console
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/queueform"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -33,20 +36,26 @@ type queueData struct {
 }
 
 // settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
-func settingsOf(q client.QueueSettings) (all []setting) {
-	for _, s := range settings.WithoutOptions() {
-		if value := s.Format(s.Get(&settings.Queue{QueueSettings: q})); value != s.Default {
-			if s.Flag == "retry-base" && q.Retry.Base > q.Retry.Max {
-				value += ", but --retry-max limits each delay to " + settings.ByFlag("retry-max").Format(q.Retry.Max)
-			}
-			all = append(all, setting{"--" + s.Flag, strings.Replace(value, "true", "on", 1)})
+func (c *caller) settingsOf(info *client.QueueInfo) (all []setting) {
+	q := settings.Of(info)
+	for _, s := range settings.All {
+		value := s.Format(s.Get(q))
+		switch {
+		case s.Get(q) == s.DefaultValue(), s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set: // it has no effect then
+			continue
+		case s.Kind == settings.Switch:
+			value = "on"
+		case s.Kind == settings.Name && vhost.Of(info.Name).Has(value):
+			value = c.names.Label(value)
+		case s.Kind == settings.Name && value != "":
+			value = c.title(value)
+		case s.Flag == "retry-base" && q.Retry.Base > q.Retry.Max:
+			value += ", but --retry-max limits each delay to " + q.Text("retry-max")
 		}
+		all = append(all, setting{"--" + s.Flag, cmp.Or(shown(value), queueform.EmptyText)})
 	}
 	return all
 }
-
-// Options describes the options of the queue.
-func (d queueData) Options() string { return strings.Join(d.Rules.Texts(), "; ") }
 
 func (c *caller) queue(r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
@@ -58,7 +67,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := queueData{QueueInfo: q, Settings: settingsOf(q.Settings), Schedules: countSchedules(r.Context(), c, name)}
+	d := queueData{QueueInfo: q, Settings: c.settingsOf(&q), Schedules: countSchedules(r.Context(), c, name)}
 	now := c.sampler.last().measure(&q)
 	d.State, d.Waiting = now.State(), now.Waiting()
 	if d.Charts, err = chartsOf(r, c.sampler, name); err != nil {
@@ -93,5 +102,5 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		d.Reasons, d.Clients = e.Reasons, consumersOf(r, conn, name)
 	}
-	return view{Page: "queue", Title: shown(now.Title()), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
+	return view{Page: "queue", Title: c.heading(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

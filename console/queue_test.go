@@ -13,7 +13,7 @@ func TestQueuePageNamesTheDeadLetterTarget(t *testing.T) {
 	d := queueData{QueueInfo: client.QueueInfo{Name: "jobs"}}
 	require.NotContains(t, render(t, view{Page: "queue", Data: d}), "Dead letters move")
 	d.DeadLetterTarget, d.DeadLetterOwner = "failed", "billing"
-	require.Contains(t, render(t, view{Page: "queue", Data: d}), "Dead letters move to failed, with the rights of billing")
+	require.Contains(t, render(t, view{Page: "queue", Data: d}), "Dead letters move to “failed”, with the rights of “billing”")
 }
 
 func TestQueuePageNamesThePolicies(t *testing.T) {
@@ -21,23 +21,24 @@ func TestQueuePageNamesThePolicies(t *testing.T) {
 	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap.*Set by a policy: breaker", render(t, view{Page: "queue", Data: d}))
 }
 
-func TestQueuePageShowsTheOptions(t *testing.T) {
+func TestQueuePageShowsOptionsAsSettings(t *testing.T) {
 	d := queueData{QueueInfo: client.QueueInfo{Name: "jobs"}}
-	require.NotContains(t, render(t, view{Page: "queue", Data: d}), "Options:")
+	require.Empty(t, new(caller).settingsOf(&d.QueueInfo))
 	d.Rules, d.OwnerDetached = (&client.QueueOptions{Owned: true, MaxReady: new(uint64(0))}).Rules(), true
+	d.Settings = new(caller).settingsOf(&d.QueueInfo)
 	page := render(t, view{Page: "queue", Data: d})
-	require.Contains(t, page, "Options: owned by a session; drops the oldest above 0 ready messages")
+	require.Regexp(t, "(?s)owned by a session.*<dt>--max-ready</dt><dd>0<", page)
+	require.NotContains(t, page, "Options")
 	require.Contains(t, page, "0 of 0 ready messages; when full, it drops the oldest messages, which become dead letters")
 	require.Contains(t, page, "Its owner is not connected")
 }
 
 func TestPagesCountLongDurationsInDays(t *testing.T) {
 	const week = 7 * 24 * time.Hour
-	d := queueData{Settings: settingsOf(client.QueueSettings{TTL: week, Lease: time.Minute, FailureLimit: 10})}
-	require.Equal(t, []setting{{"--ttl", "7d"}}, d.Settings)
+	d := queueData{QueueInfo: client.QueueInfo{Settings: client.QueueSettings{TTL: week, Lease: time.Minute, FailureLimit: 10}}}
 	d.Rules = (&client.QueueOptions{ExpiresAfter: week, DeadLetterTTL: time.Hour}).Rules()
 	d.Clients.Rows = []clientRow{{Oldest: week + 2*time.Hour + time.Minute}}
 	page := render(t, view{Page: "queue", Data: d})
-	require.Contains(t, page, "deleted when unused for 7d; dead letters expire after 1h<")
+	require.Equal(t, []setting{{"--ttl", "7d"}, {"--expires-after", "7d"}, {"--dlq-ttl", "1h"}}, new(caller).settingsOf(&d.QueueInfo))
 	require.Contains(t, page, ">7d2h<")
 }

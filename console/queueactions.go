@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/queueform"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -53,11 +54,12 @@ func askNewQueue(t *task) (*form.Form, error) {
 
 func createQueue(t *task) (outcome, error) {
 	name, change := t.name("queue"), queueform.Settings(t.Input)
+	change.Labels = t.nameLabels(name)
 	q, err := change.Queue()
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
-	created := done(shown(name) + " is created.").at(queuePath(name))
+	created := done(t.by.title(name) + " is created.").at(queuePath(name))
 	// CreateQueueWithOptions would read the queue first, and the audit log would have only that refusal.
 	if !q.HasOptions() && !t.by.may(access.Manage, name) {
 		return created, t.conn.CreateQueue(t.ctx, name, q.QueueSettings)
@@ -68,7 +70,7 @@ func createQueue(t *task) (outcome, error) {
 	case client.ExistedWithOtherSettings:
 		return outcome{}, t.Wrong("queue", "a queue with this name exists already, with other settings")
 	case client.Existed: // no mistake, so that a script can repeat it
-		return done(shown(name) + " exists already, and is unchanged." + settingNotes(notes)).at(queuePath(name)), err
+		return done(t.by.title(name) + " exists already, and is unchanged." + settingNotes(notes)).at(queuePath(name)), err
 	}
 	return created, err
 }
@@ -83,7 +85,7 @@ func askSettings(t *task) (*form.Form, error) {
 	f := t.settingsForm(&q)
 	if t.losses != nil {
 		f.Loss = "Nothing is saved yet, because this change can delete messages." + settingNotes(t.losses)
-		f.Sections = slices.Insert(f.Sections, 0, form.Section{Fields: []form.Field{typedField(q.Name)}})
+		f.Sections = slices.Insert(f.Sections, 0, form.Section{Fields: []form.Field{t.typedField(q.Name)}})
 	}
 	return f, err
 }
@@ -111,7 +113,7 @@ func changeSettings(t *task) (outcome, error) {
 	if len(change.Values) == 0 {
 		return done("You have changed nothing."), nil
 	}
-	if u.Losses != nil && t.Text("typed") != q.Name {
+	if u.Losses != nil && !t.hasTyped(q.Name) {
 		t.losses = u.Losses
 		return outcome{}, t.Wrong("typed", "Type the name of the queue, and save again.")
 	}
@@ -156,7 +158,7 @@ func resumeGroup(t *task) (outcome, error) {
 	if errors.Is(err, client.ErrNotFound) {
 		return outcome{}, t.Wrong("group", "the queue has no such group")
 	}
-	return done("The group " + shown(group) + " continues, with " + plural(n, "message") + "."), err
+	return done("The group " + words.Quote(group) + " continues, with " + plural(n, "message") + "."), err
 }
 
 // messagesIn returns the number of all messages of a queue.
@@ -168,7 +170,7 @@ func askPurge(t *task) (*form.Form, error) {
 	q, err := t.queue()
 	f := &form.Form{Title: "Purge " + t.by.title(q.Name) + "?",
 		Loss: "This permanently deletes all messages of the queue that no consumer holds: now " + plural(messagesIn(&q)-q.Leased, "message") + "."}
-	return f.Add(typedField(q.Name)), err
+	return f.Add(t.typedField(q.Name)), err
 }
 
 func purgeQueue(t *task) (outcome, error) {
@@ -199,7 +201,7 @@ func askDeleteQueue(t *task) (*form.Form, error) {
 	if q.Rules.Owned {
 		f.Text = strings.TrimSpace(f.Text + " It belongs to a program, which loses it.")
 	}
-	return f.Add(typedField(q.Name)), nil
+	return f.Add(t.typedField(q.Name)), nil
 }
 
 func deleteQueue(t *task) (outcome, error) {

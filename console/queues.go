@@ -15,9 +15,11 @@ type queueRow struct {
 	Spark template.HTML
 }
 
+func (q *queueRow) native() string { return q.Name }
+
 func queueTable(order string) table.Layout[queueRow] {
 	return table.Layout[queueRow]{Default: order, Columns: map[string]table.Column[queueRow]{
-		"name":      table.Text(func(q *queueRow) string { return q.Title() }),
+		"name":      table.Text(func(q *queueRow) string { return q.Label() }),
 		"state":     table.Text(func(q *queueRow) string { return q.State().Text }),
 		"ready":     table.Number(func(q *queueRow) uint64 { return q.Ready }),
 		"leased":    table.Number(func(q *queueRow) uint64 { return q.Leased }),
@@ -36,7 +38,7 @@ func queueTable(order string) table.Layout[queueRow] {
 func queueRows(s *sample, text string) (rows []queueRow) {
 	text = strings.ToLower(text)
 	for _, q := range s.queues {
-		if !q.IsDeadLetters() && strings.Contains(strings.ToLower(q.Name+"\n"+q.Title()), text) {
+		if !q.IsDeadLetters() && strings.Contains(strings.ToLower(q.Name+"\n"+q.Label()), text) {
 			rows = append(rows, queueRow{Queue: q})
 		}
 	}
@@ -62,7 +64,7 @@ func (c *caller) queues(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d := queuesData{Filter: r.URL.Query().Get("filter"), Lacks: s.missing}
-	d.list, err = arrange(r, queueTable("backlog"), queueRows(s, d.Filter), false)
+	d.list, err = arrangeByVhost(c, r, queueTable("backlog"), queueRows(s, d.Filter), false, (*queueRow).native)
 	complete(c, d.Rows)
 	return view{Page: "queues", Title: "Queues", Live: true, Offers: c.offers(nil, "create"), Data: d}, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/messageform"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/calendar"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
@@ -101,11 +102,11 @@ func addSchedule(t *task) (outcome, error) {
 	case errors.Is(err, client.ErrConflict), found == client.Existed:
 		return outcome{}, t.Wrong("schedule", "the target has a schedule with this name already")
 	}
-	return done("The schedule " + shown(s.Name) + " is added."), err
+	return done("The schedule " + words.Quote(s.Name) + " is added."), err
 }
 
 func (t *task) scheduleForm(s *client.ScheduleInfo) *form.Form {
-	f := &form.Form{Title: "Schedule " + shown(s.Name) + " of " + shown(s.Target), Submit: "Save",
+	f := &form.Form{Title: "Schedule " + words.Quote(s.Name) + " of " + t.by.title(s.Target), Submit: "Save",
 		Text: "Only the fields that you change are saved. The schedule then runs with your rights."}
 	o := messageform.Options{Subject: s.ToTopic, HideContent: t.by.console.o.HideBodies}
 	return messageform.Add(addTiming(f, &s.Schedule), &s.Message, o).Editing()
@@ -129,7 +130,7 @@ func changeSchedule(t *task) (outcome, error) {
 	if err == nil {
 		_, err = t.conn.Schedules().Set(t.ctx, s)
 	}
-	return done("The schedule " + shown(s.Name) + " is saved."), err
+	return done("The schedule " + words.Quote(s.Name) + " is saved."), err
 }
 
 func runSchedule(t *task) (outcome, error) {
@@ -144,12 +145,12 @@ func runSchedule(t *task) (outcome, error) {
 func switchSchedule(result string, do func(client.Schedules, context.Context, string, string) error) func(*task) (outcome, error) {
 	return func(t *task) (outcome, error) {
 		name := t.Text("schedule")
-		return done("The schedule " + shown(name) + " " + result), do(t.conn.Schedules(), t.ctx, t.Text("target"), name)
+		return done("The schedule " + words.Quote(name) + " " + result), do(t.conn.Schedules(), t.ctx, t.Text("target"), name)
 	}
 }
 
 func askDeleteSchedule(t *task) (*form.Form, error) {
 	s, err := t.schedule()
-	return &form.Form{Title: "Delete the schedule " + shown(s.Name) + " permanently?", Text: "The messages that it has published to " + shown(s.Target) + " stay.",
+	return &form.Form{Title: "Delete the schedule " + words.Quote(s.Name) + " permanently?", Text: "The messages that it has published to " + t.by.title(s.Target) + " stay.",
 		Loss: "This permanently deletes the schedule and its message."}, err
 }

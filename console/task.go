@@ -54,6 +54,9 @@ func newTask(c *caller, r *http.Request, a *action, values url.Values) (*task, e
 	if err != nil {
 		return nil, err
 	}
+	if err := c.readNames(values, a.names); err != nil {
+		return nil, err
+	}
 	t := &task{Input: form.NewInput(values), ctx: r.Context(), by: c, conn: conn, on: url.Values{}, back: backTo(values.Get("back"))}
 	if from, err := url.Parse(r.Referer()); err == nil && values.Get("back") == "" {
 		t.back = backTo(from.RequestURI())
@@ -78,6 +81,7 @@ type formData struct {
 // page returns the page with the form of an action.
 func (t *task) page(name string, f *form.Form) view {
 	a, hidden := actions[name], maps.Clone(t.on)
+	t.showNames(f, a.names)
 	maps.Copy(hidden, f.Hidden)
 	f.Hidden, f.Submit = hidden, cmp.Or(f.Submit, a.label)
 	return view{Page: "form", Title: f.Title, Data: formData{Form: f, Action: name, Danger: a.danger, Back: t.back.String(), Command: a.commandOn(t.on)}}
@@ -90,7 +94,9 @@ func formPage(c *caller, r *http.Request) (view, error) {
 	if a == nil || a.ask == nil {
 		return view{}, errNoPage
 	}
-	t, err := newTask(c, r, a, r.URL.Query())
+	values := r.URL.Query()
+	values.Del("vhost") // addresses have native names, and a form shows no text of an address as a choice
+	t, err := newTask(c, r, a, values)
 	if err != nil {
 		return view{}, err
 	}
@@ -158,13 +164,19 @@ func nameField(name, label, example string) form.Field {
 func (t *task) name(field string) string { return t.Checked(field, client.CheckName) }
 
 // typedField asks for a name, so that a stray click does not delete many messages.
-func typedField(name string) form.Field {
-	return form.Field{Name: "typed", Label: `Type "` + shown(name) + `" to confirm`, Required: true}
+func (t *task) typedField(name string) form.Field {
+	return form.Field{Name: "typed", Label: `Type "` + shown(t.by.names.Label(name)) + `" to confirm`, Required: true}
+}
+
+// hasTyped reports whether the user has typed the name that typedField shows, or the native name.
+func (t *task) hasTyped(name string) bool {
+	typed := t.Text("typed")
+	return typed == strings.TrimSpace(shown(t.by.names.Label(name))) && typed != "" || typed == name
 }
 
 // confirmed returns a mistake unless the user has typed the name.
 func (t *task) confirmed(name string) error {
-	if t.Text("typed") != name {
+	if !t.hasTyped(name) {
 		return t.Wrong("typed", "This is not the name, so nothing was done.")
 	}
 	return nil

@@ -28,7 +28,7 @@ func createTopic(t *task) (outcome, error) {
 	if err == nil && found != client.Created {
 		return outcome{}, t.Wrong("topic", "a topic with this name exists already")
 	}
-	created := done("The topic " + shown(name) + " is created.")
+	created := done("The topic " + words.Quote(name) + " is created.")
 	if nav(t.back.Path) == "design" { // the subscription of the design is next
 		return created, err
 	}
@@ -40,7 +40,7 @@ func askDeleteTopic(t *task) (*form.Form, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &form.Form{Title: "Delete the topic " + shown(topic.Name) + " permanently?"}
+	f := &form.Form{Title: "Delete the topic " + words.Quote(topic.Name) + " permanently?"}
 	lost := t.lostSchedules(topic.Name)
 	if topic.Subscriptions == 0 {
 		f.Text, f.Hidden = "It has no subscription.", url.Values{"if-unused": {form.On}} // the user has not agreed to lose a new one
@@ -60,7 +60,7 @@ func askDeleteTopic(t *task) (*form.Form, error) {
 	if more := topic.Subscriptions - len(f.Items); more > 0 {
 		f.Items = append(f.Items, "and "+count(more)+" more")
 	}
-	return f.Add(typedField(topic.Name)), nil
+	return f.Add(t.typedField(topic.Name)), nil
 }
 
 func deleteTopic(t *task) (outcome, error) {
@@ -76,7 +76,7 @@ func deleteTopic(t *task) (outcome, error) {
 	if errors.Is(err, client.ErrInUse) {
 		return outcome{}, t.Wrong("", "The topic has got a subscription meanwhile, so nothing was done.")
 	}
-	return done("The topic " + shown(name) + " is deleted.").at(Path + "topics"), err
+	return done("The topic " + words.Quote(name) + " is deleted.").at(Path + "topics"), err
 }
 
 func maySubscribe(c *caller, on url.Values) bool {
@@ -85,7 +85,7 @@ func maySubscribe(c *caller, on url.Values) bool {
 
 func askSubscription(t *task) (*form.Form, error) {
 	topic, err := t.conn.Topic(t.ctx, t.Text("topic"))
-	f := &form.Form{Title: "Subscribe to " + shown(topic.Name), Submit: "Subscribe",
+	f := &form.Form{Title: "Subscribe to " + words.Quote(topic.Name), Submit: "Subscribe",
 		Text: "A subscription is a new queue that gets messages of the topic from now on."}
 	f.Add(nameField("queue", "Name of the queue", "billing"),
 		form.Field{Name: "filter", Label: "Filter", Placeholder: ">", Help: "subjects, like order.*; * is one word, and > at the end one or more"},
@@ -118,5 +118,5 @@ func subscribe(t *task) (outcome, error) {
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
-	return done(shown(s.Queue) + " is subscribed.").at(topicPath(s.Topic)), t.conn.Subscribe(t.ctx, s)
+	return done(words.Quote(s.Queue) + " is subscribed.").at(topicPath(s.Topic)), t.conn.Subscribe(t.ctx, s)
 }

@@ -36,9 +36,9 @@ func serveJoined(name, pattern string) http.HandlerFunc {
 	}
 }
 
-func parsePages(s *samplers) map[string]*template.Template {
+func parsePages() map[string]*template.Template {
 	pages := map[string]*template.Template{}
-	base := template.Must(template.New("layout.html").Funcs(functions).Funcs(template.FuncMap{"title": s.title}).ParseFS(web, "web/layout.html", "web/parts/*.html"))
+	base := template.Must(template.New("layout.html").Funcs(functions).Funcs(new(caller).nameFunctions()).ParseFS(web, "web/layout.html", "web/parts/*.html"))
 	files, _ := fs.Glob(web, "web/*.html")
 	for _, file := range files {
 		if name := strings.TrimSuffix(strings.TrimPrefix(file, "web/"), ".html"); name != "layout" {

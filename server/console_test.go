@@ -112,7 +112,7 @@ func TestConsoleShowsWhatIsWrong(t *testing.T) {
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{Lease: 2 * time.Minute}))
 	n.publish("orders", `{"order": 1, "note": "<script>alert(1)</script>"}`, "two\x1b[31m")
 
-	page := n.waitFor("/console/", "orders delivers nothing, and has 2 messages")
+	page := n.waitFor("/console/", "“orders” delivers nothing, and has 2 messages")
 	require.Contains(t, page, "ferry message browse orders")
 	require.NotContains(t, page, "ferry consume ", "it would ack the messages")
 	for path, want := range map[string]string{
@@ -238,7 +238,7 @@ func TestListsShowAnActionAtOnce(t *testing.T) {
 		return page
 	}
 	require.Contains(t, after("create", "/console/queues"), "row-orders")
-	require.Contains(t, after("publish", "/console/"), "orders delivers nothing, and has 1 message")
+	require.Contains(t, after("publish", "/console/"), "“orders” delivers nothing, and has 1 message")
 	require.Contains(t, after("purge", "/console/"), "Nothing needs you")
 	require.Contains(t, after("pause", "/console/queues"), ">paused<")
 	require.NotContains(t, after("delete", "/console/queues"), "row-orders")

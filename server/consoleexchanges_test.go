@@ -28,12 +28,12 @@ func TestConsoleShowsExchangesBindingsAndOriginalNames(t *testing.T) {
 	require.NoError(t, err)
 
 	for path, all := range map[string][]string{
-		"/console/exchanges":                       {"&lt;orders&gt; in vhost shop", "amq.fanout", "<td>topic</td>"},
+		"/console/exchanges":                       {`>&lt;orders&gt;</a></th><td class="vhost">shop<`, "amq.fanout", "<td>topic</td>"},
 		"/console/exchanges?prefix=nothing":        {"No exchange is listed"},
 		"/console/exchanges/" + exchange:           {`eu.#\x1b`, "/console/queues/" + queue, "Bindings to it", "region", "match no binding"},
 		"/console/exchanges/amq.fanout":            {"It has none"},
-		"/console/queues":                          {"celery@a in vhost shop"},
-		"/console/queues/" + queue:                 {"/console/exchanges/" + exchange, "celery@a in vhost shop"},
+		"/console/queues":                          {">celery@a<", `"vhost">shop<`},
+		"/console/queues/" + queue:                 {"/console/exchanges/" + exchange, "“celery@a” in vhost “shop”"},
 		"/console/messages/" + receipt.ID.String(): {"through exchange amq.match with key"},
 	} {
 		page := n.waitFor(path, all[0])

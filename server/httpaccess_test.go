@@ -86,12 +86,12 @@ func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {
 	all, some := n.logIn(n.addUser(&boss)), n.logIn(n.addUser(&access.User{Name: "shop", Look: []string{"orders"}}))
 
 	page := all.waitFor("/console/", `<span class="backlog">7</span>`) // in the chart
-	require.Contains(t, page, "salaries delivers nothing")
+	require.Contains(t, page, "“salaries” delivers nothing")
 	require.Contains(t, all.want(http.StatusOK, "/console/queues/orders/messages"), "two chairs")
 
 	seesOnlyOrders := func(n *consoleNode) {
 		page := n.want(http.StatusOK, "/console/")
-		for _, text := range []string{"orders delivers nothing", "Ready</dt><dd>2<", `dead">0<`, "Show all 1<"} {
+		for _, text := range []string{"“orders” delivers nothing", "Ready</dt><dd>2<", `dead">0<`, "Show all 1<"} {
 			require.Contains(t, page, text)
 		}
 		require.NotContains(t, page, "[&#34;7&#34;]")

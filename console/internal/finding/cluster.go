@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -16,7 +17,7 @@ var harmOf = map[health.Severity]Harm{health.Critical: Critical, health.Degraded
 // OfCluster returns the problems of the nodes and shards.
 func OfCluster(c status.Cluster) (all []Finding) {
 	for _, w := range c.Warnings {
-		all = append(all, Finding{Harm: harmOf[health.SeverityOf(w)], Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: w.Node, Link: clusterPage,
+		all = append(all, Finding{Harm: harmOf[health.SeverityOf(w)], Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: words.Name(w.Node), Link: clusterPage,
 			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
 	}
 	problems := health.Cluster(c).Problems()
@@ -29,7 +30,7 @@ func OfCluster(c status.Cluster) (all []Finding) {
 			if !strings.HasPrefix(what, ":") {
 				what = ": each" + what
 			}
-			f.kind, f.subject, f.Link = kind{what, "shards" + what}, p.Shard, shardsPage
+			f.kind, f.subject, f.Link = kind{what, "shards" + what}, words.Name(p.Shard), shardsPage
 			f.Command = cmp.Or(p.Command, remedy.Ferry("shard show", p.Shard))
 		}
 		all = append(all, f)
@@ -46,7 +47,7 @@ func OfShards(c status.Cluster) []Finding {
 func missingFindings(shards []string) (all []Finding) {
 	for _, name := range shards {
 		all = append(all, Finding{Harm: Degraded, Key: "shard missing " + name, Link: shardsPage, Command: remedy.Ferry("shard show", name),
-			kind: kind{"missing", "shards do not answer, so their queues are missing on these pages"}, subject: name,
+			kind: kind{"missing", "shards do not answer, so their queues are missing on these pages"}, subject: words.Name(name),
 			Title: "Shard " + visible.Lines(name) + " does not answer, so its queues are missing on these pages"})
 	}
 	return all

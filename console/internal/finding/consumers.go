@@ -53,7 +53,7 @@ func stuckAmong(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all
 // only those whose queue still has a leased message.
 func markStuck(s *Sample, found []Finding) (current []Finding) {
 	for _, f := range found {
-		if q := status.Find(s.Queues, f.subject); q != nil && q.Leased > 0 {
+		if q := status.Find(s.Queues, f.queue); q != nil && q.Leased > 0 {
 			q.Stuck, current = true, append(current, f)
 		}
 	}
@@ -63,7 +63,7 @@ func markStuck(s *Sample, found []Finding) (current []Finding) {
 func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Finding {
 	f := about(q, Stuck, stuck, uint64(c.Held))
 	f.Key += fmt.Sprint(" ", c.ID)
-	f.Title = "A consumer of " + words.Name(q.Title()) + " has held a message for " + words.About(held)
+	f.Title = "A consumer of " + q.Title() + " has held a message for " + words.About(held)
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
 	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases."
 	f.Remedy, f.Command = "If its job hangs, restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)

@@ -15,7 +15,7 @@ func unaskedDrops(s *Sample) (all []Finding) {
 		}
 		k := kind{"dropped " + d.Reason.String(), "places have dropped messages: " + d.Reason.String()}
 		f := Finding{Harm: Lost, Key: k.id + " " + d.Name, Link: "dead#drops", kind: k, subject: s.title(d.Name), messages: d.Messages}
-		f.Title = words.Name(f.subject) + " has dropped " + words.Plural(d.Messages, "message") + ": " + d.Reason.String()
+		f.Title = f.subject + " has dropped " + words.Plural(d.Messages, "message") + ": " + d.Reason.String()
 		f.Aside, f.Detail, f.Remedy = "the last "+words.Ago(max(ago, 0)), "No setting has asked for this: "+d.Reason.Text()+".", d.Reason.Remedy()
 		if _, isQueue := s.queue(d.Name); isQueue {
 			f.Command = remedy.Ferry("queue show", d.Name)

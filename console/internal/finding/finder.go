@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -41,7 +42,10 @@ func (s *Sample) title(name string) string {
 	if q, ok := s.queue(name); ok {
 		return q.Title()
 	}
-	return name
+	if vhost.IsHashed(name) {
+		return name // the page looks it up
+	}
+	return words.Names(nil).Title(name)
 }
 
 // Finder finds the problems in one sample after another. The zero value is ready, for one goroutine.
@@ -95,5 +99,5 @@ func (p *probe) run(search func() []Finding) []Finding {
 
 // about returns a finding about a queue.
 func about(q status.Queue, harm Harm, k kind, messages uint64) Finding {
-	return Finding{Harm: harm, Key: k.id + " " + q.Name, Link: queuePage(q.Name), kind: k, subject: q.Title(), messages: messages}
+	return Finding{Harm: harm, Key: k.id + " " + q.Name, Link: queuePage(q.Name), kind: k, queue: q.Name, subject: q.Title(), messages: messages}
 }

@@ -58,7 +58,8 @@ type Finding struct {
 	More    int
 
 	kind     kind
-	subject  string // the name of its queue, schedule, node or shard
+	queue    string // its native name, if the finding is about a queue
+	subject  string // the name of its queue, schedule, node or shard, safe to show
 	messages uint64 // that it concerns
 }
 
@@ -116,7 +117,7 @@ func join(members []Finding) Finding {
 	var names []string
 	for i, m := range members {
 		if f.messages += m.messages; i < membersSaid {
-			names = append(names, words.Name(m.subject))
+			names = append(names, m.subject)
 		}
 	}
 	if f.Aside = strings.Join(names, ", "); len(members) > membersSaid {

@@ -57,9 +57,9 @@ func TestFindingsAreRankedByHarmAndEqualOnesJoined(t *testing.T) {
 		queues = append(queues, client.QueueInfo{Name: fmt.Sprint("q", i), Ready: uint64(1 + i/4999)})
 	}
 	all := find(t, &Finder{}, nil, sampleOf(start, queues...))
-	require.Equal(t, []string{"The subscription audit has missed 691 messages", "bills has 2 dead letters", "small is 100 % full",
-		"5,000 queues have no consumer", "paused delivers nothing, and has 1 message"}, titles(all))
-	require.Equal(t, "5,001 messages · q4999, q0, q1, …", all[3].Aside)
+	require.Equal(t, []string{"The subscription “audit” has missed 691 messages", "“bills” has 2 dead letters", "“small” is 100 % full",
+		"5,000 queues have no consumer", "“paused” delivers nothing, and has 1 message"}, titles(all))
+	require.Equal(t, "5,001 messages · “q4999”, “q0”, “q1”, …", all[3].Aside)
 	require.Len(t, all[3].Members, membersMax)
 	require.Equal(t, 5000-membersMax, all[3].More)
 	require.Equal(t, all, Rank(all), "the overview ranks them again with the outages")
@@ -99,8 +99,8 @@ func TestLossesAreFindingsForAWhile(t *testing.T) {
 	require.Empty(t, find(t, &f, nil, first), "these losses may be old")
 	q.Dead, q.Overflowed, q.Missed = 6, 7, 3
 	all := find(t, &f, first, sampleOf(start.Add(time.Minute), q))
-	require.Equal(t, []string{"The subscription a has missed 3 messages", "a was full, and has pushed out 2 messages", "Messages of a have died"}, titles(all))
-	require.Equal(t, "They go to failed.", all[2].Detail)
+	require.Equal(t, []string{"The subscription “a” has missed 3 messages", "“a” was full, and has pushed out 2 messages", "Messages of “a” have died"}, titles(all))
+	require.Equal(t, "They go to “failed”.", all[2].Detail)
 	same := sampleOf(start, q)
 	require.Len(t, find(t, &f, same, sampleOf(start.Add(2*lossShown), q)), 1)
 	require.Empty(t, find(t, &f, same, sampleOf(start.Add(2*missedShown), q)))
@@ -127,8 +127,8 @@ func TestFindingsCountEachDeadLetterOnce(t *testing.T) {
 	first := sampleOf(start, source)
 	source.Dead = 9
 	all := find(t, &Finder{}, first, sampleOf(start, source, client.QueueInfo{Name: "a.dlq", Ready: 1}, client.QueueInfo{Name: "failed", Ready: 2, ForwardedLetters: 2}))
-	require.Equal(t, []string{"2 queues have dead letters", "Messages of a have died"}, titles(all))
-	require.Equal(t, "3 messages · failed, a", all[0].Aside)
+	require.Equal(t, []string{"2 queues have dead letters", "Messages of “a” have died"}, titles(all))
+	require.Equal(t, "3 messages · “failed”, “a”", all[0].Aside)
 }
 
 func TestOnlyLettersWithATargetCanBeUnforwarded(t *testing.T) {
@@ -143,7 +143,7 @@ func TestStoppedSubscriptionIsAFindingEvenIfEmpty(t *testing.T) {
 	all := find(t, &Finder{}, nil, sampleOf(start, client.QueueInfo{Name: "work", Topic: "events", Owner: "ann", Stopped: true}))
 	require.Len(t, all, 1)
 	require.Equal(t, Lost, all[0].Harm)
-	require.Contains(t, all[0].Detail, "owner ann")
+	require.Contains(t, all[0].Detail, "owner “ann”")
 }
 
 func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
@@ -153,8 +153,8 @@ func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
 	}{
 		{time.Minute, 4 * time.Minute, nil},
 		{time.Second, 6 * time.Second, nil},
-		{time.Minute, 5 * time.Minute, []string{"A consumer of jobs has held a message for 5m"}},
-		{12 * time.Hour, time.Hour, []string{"A consumer of jobs has held a message for 1h"}},
+		{time.Minute, 5 * time.Minute, []string{"A consumer of “jobs” has held a message for 5m"}},
+		{12 * time.Hour, time.Hour, []string{"A consumer of “jobs” has held a message for 1h"}},
 	} {
 		consumers := func(yield func(client.ConsumerInfo, error) bool) {
 			_ = yield(client.ConsumerInfo{Queue: "jobs"}, nil) && yield(client.ConsumerInfo{Queue: "jobs", Held: 1, HeldSince: start.Add(-c.held)}, nil)
@@ -167,7 +167,7 @@ func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
 func TestQueueThatNeedsSomebodyDoesNotWork(t *testing.T) {
 	s := sampleOf(start, client.QueueInfo{Name: "a", Leased: 1, Consumers: 1}, client.QueueInfo{Name: "b", Leased: 1, Consumers: 1},
 		client.QueueInfo{Name: "c", Consumers: 1}, client.QueueInfo{Name: "d", Stopped: true})
-	require.Equal(t, []Finding{{subject: "a"}}, markStuck(s, []Finding{{subject: "a"}, {subject: "c"}, {subject: "deleted"}}))
+	require.Equal(t, []Finding{{queue: "a"}}, markStuck(s, []Finding{{queue: "a"}, {queue: "c"}, {queue: "deleted"}}))
 	for i, want := range []status.State{status.Stuck, status.Works, status.Empty, status.Stopped} {
 		require.Equal(t, want, s.Queues[i].State())
 	}
@@ -175,10 +175,10 @@ func TestQueueThatNeedsSomebodyDoesNotWork(t *testing.T) {
 
 func TestFailingSchedulesSayWhy(t *testing.T) {
 	i := client.ScheduleInfo{Schedule: client.Schedule{Name: "nightly", Target: "reports"}, Owner: "ann", Refused: "queue reports is full"}
-	require.Equal(t, "queue reports is full", failingSchedule(&i).Detail)
+	require.Equal(t, "queue reports is full", failingSchedule(&i, &Sample{}).Detail)
 	i.Stopped = true
-	require.Contains(t, failingSchedule(&i).Detail, "owner ann")
-	require.Equal(t, "ferry cron resume nightly --to reports", failingSchedule(&i).Command.String())
+	require.Contains(t, failingSchedule(&i, &Sample{}).Detail, "owner “ann”")
+	require.Equal(t, "ferry cron resume nightly --to reports", failingSchedule(&i, &Sample{}).Command.String())
 }
 
 func TestRemediesOfQueuesDestroyNothing(t *testing.T) {
@@ -219,12 +219,19 @@ func TestOnlyDropsThatNobodyAskedForAreFindings(t *testing.T) {
 		{Name: "brief", Reason: api.DropExpired, Messages: 9, Last: start},
 		{Name: "mended", Reason: api.DropCircle, Messages: 9, Last: start.Add(-2 * missedShown)},
 	}
-	require.Equal(t, []string{"deleted has dropped 1 message: no_route"}, titles(find(t, &Finder{}, nil, s)))
+	require.Equal(t, []string{"“deleted” has dropped 1 message: no_route"}, titles(find(t, &Finder{}, nil, s)))
 }
 
 func TestFullDeadLetterQueueIsAFinding(t *testing.T) {
 	letters := client.QueueInfo{Name: "a.dlq", Ready: 10, Settings: client.QueueSettings{MaxMessages: 10}}
 	all := find(t, &Finder{}, nil, sampleOf(start, client.QueueInfo{Name: "a"}, letters))
-	require.Equal(t, []string{"a has 10 dead letters", "a.dlq is 100 % full"}, titles(all))
+	require.Equal(t, []string{"“a” has 10 dead letters", "“a.dlq” is 100 % full"}, titles(all))
 	require.Equal(t, "ferry queue update a --dlq-max-messages 20", all[1].Command.String())
+}
+
+func TestAStuckConsumerIsFoundInAVhost(t *testing.T) {
+	s := &Sample{Queues: []status.Queue{{QueueInfo: &client.QueueInfo{Name: "vhost.shop.videos", Leased: 1}}}}
+	found := markStuck(s, []Finding{stuckConsumer(client.ConsumerInfo{}, s.Queues[0], time.Hour)})
+	require.Len(t, found, 1)
+	require.Contains(t, found[0].Title, "A consumer of “videos” in vhost “shop” has held")
 }

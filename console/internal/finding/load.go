@@ -29,7 +29,7 @@ func limits(q status.Queue) []Finding {
 		return nil
 	}
 	f := about(q, Full, full, q.Backlog())
-	f.Title, f.Aside = fmt.Sprintf("%s is %.0f %% full", words.Name(q.Title()), 100*l.Part()), l.UsedText()
+	f.Title, f.Aside = fmt.Sprintf("%s is %.0f %% full", q.Title(), 100*l.Part()), l.UsedText()
 	f.adviseOn(q, l)
 	return []Finding{f}
 }
@@ -56,12 +56,12 @@ func slowness(q status.Queue, s *Sample) []Finding {
 	switch {
 	case q.Out > 0 && q.In > q.Out && s.Grown(q.Name) >= growthMin:
 		f := about(q, Notice, grows, q.Backlog())
-		f.Title, f.Aside = words.Name(q.Title())+" grows", fmt.Sprintf("%s a second come in, and %s go out", words.Rate(q.In), words.Rate(q.Out))
+		f.Title, f.Aside = q.Title()+" grows", fmt.Sprintf("%s a second come in, and %s go out", words.Rate(q.In), words.Rate(q.Out))
 		f.Remedy, f.Command = "Start more consumers, or let each handle more messages at once.", remedy.Ferry("consumer list", q.Name)
 		return []Finding{f}
 	case q.Out > 0 && q.Age > oldAge:
 		f := about(q, Notice, old, q.Backlog())
-		f.Title = "The oldest message of " + words.Name(q.Title()) + " has been ready for " + words.About(q.Age)
+		f.Title = "The oldest message of " + q.Title() + " has been ready for " + words.About(q.Age)
 		f.Command = remedy.Ferry("explain", q.Name)
 		return []Finding{f}
 	}

@@ -83,16 +83,16 @@ var (
 
 // lostMessages returns the findings about messages that a queue did not get, or did not keep.
 func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
-	name, show := words.Name(q.Title()), remedy.Ferry("queue show", q.Name)
+	name, show := q.Title(), remedy.Ferry("queue show", q.Name)
 	if q.Stopped {
 		f := about(q, Lost, stopped, q.Missed)
 		f.Title = "The subscription " + name + " is stopped, and misses all new messages"
-		f.Detail = fmt.Sprintf("Its owner %s lacks a right on the topic %s: consume, or manage for a required subscription.", visible.Lines(q.Owner), visible.Lines(q.Topic))
+		f.Detail = fmt.Sprintf("Its owner %s lacks a right on the topic %s: consume, or manage for a required subscription.", words.Quote(q.Owner), words.Quote(q.Topic))
 		f.Remedy, f.Command = "Give the right back, or subscribe again as a user who has it.", show
 		all = append(all, f)
 	} else if l.missed.count > 0 {
 		f := about(q, Lost, missed, q.Missed)
-		f.Title, f.Aside = "The subscription "+name+" has missed "+words.Plural(q.Missed, "message"), "of "+words.Name(q.Topic)
+		f.Title, f.Aside = "The subscription "+name+" has missed "+words.Plural(q.Missed, "message"), "of "+words.Quote(q.Topic)
 		f.Detail = "It could not take them when they were published, usually because it was full. They do not come later."
 		f.Remedy, f.Command = "Start more consumers, or raise its limits. A required subscription misses nothing: its topic refuses publishes instead.", remedy.Ferry("explain", q.Name)
 		all = append(all, f)
@@ -114,11 +114,15 @@ func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
 func deadLetters(q status.Queue, s *Sample) Finding {
 	f, command := about(q, Dead, dead, q.Letters()), remedy.Ferry("dlq redrive", q.Name)
 	if q.IsDeadLetters() {
-		f.subject = s.title(strings.TrimSuffix(q.Name, api.DeadLetterSuffix))
+		name := strings.TrimSuffix(q.Name, api.DeadLetterSuffix)
+		f.subject = s.title(name)
+		if source, seen := s.queue(name); seen {
+			command = command.On(source.RedriveName())
+		}
 	} else {
 		f.Aside, command = "of other queues", command.Flag("--forwarded")
 	}
-	f.Title, f.Link = words.Name(f.subject)+" has "+words.Plural(f.messages, "dead letter"), "dead/"+words.Path(q.Name)
+	f.Title, f.Link = f.subject+" has "+words.Plural(f.messages, "dead letter"), "dead/"+words.Path(q.Name)
 	f.Remedy, f.Command = "Look at their errors, and redrive them when the cause is gone.", command.Flag("--all").Flag("--dry-run")
 	return f
 }
@@ -130,11 +134,11 @@ func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
 		return nil
 	}
 	f := about(q, Notice, died, 0)
-	f.Title, f.Aside = "Messages of "+words.Name(q.Title())+" have died", "the last "+words.Ago(s.At.Sub(r.last))
+	f.Title, f.Aside = "Messages of "+q.Title()+" have died", "the last "+words.Ago(s.At.Sub(r.last))
 	f.Command = remedy.Ferry("dlq list", q.Name)
 	switch letters, seen := s.queue(q.DeadLetter); {
 	case q.DeadLetterTarget != "":
-		f.Detail = "They go to " + visible.Lines(s.title(q.DeadLetterTarget)) + "."
+		f.Detail = "They go to " + s.title(q.DeadLetterTarget) + "."
 	case !q.KeepsLetters():
 		f.Detail = "They go to " + visible.Lines(q.Rules.DeadLetterRoute.Text()) + "."
 	case q.Rules.DropDeadLetters && (!seen || letters.Backlog() == 0):

@@ -92,9 +92,9 @@ func causesInCounts(q status.Queue) []cause {
 
 func standstill(q status.Queue, c cause, detail string) Finding {
 	f := about(q, Held, kind{c.reason, c.plural}, q.Backlog())
-	f.Title = words.Name(q.Title()) + " delivers nothing, and has " + words.Plural(q.Backlog(), "message")
+	f.Title = q.Title() + " delivers nothing, and has " + words.Plural(q.Backlog(), "message")
 	if q.Out > 0 {
-		f.Title = "A part of " + words.Name(q.Title()) + " is held up"
+		f.Title = "A part of " + q.Title() + " is held up"
 	}
 	f.Aside, f.Detail, f.Remedy, f.Command = c.state.Text, detail, c.advice, remedy.Ferry(c.command, q.Name)
 	return f
@@ -145,7 +145,7 @@ func unforwardedLetters(ctx context.Context, conn *client.Conn, s *Sample) (all 
 		e, err := conn.Explain(ctx, q.Name, client.Stale())
 		if i := slices.IndexFunc(e.Reasons, func(r client.Reasoned) bool { return slices.Contains(targetFaults, r.Kind) }); err == nil && i >= 0 {
 			f := about(q, Dead, kind{"target", "dead-letter queues cannot forward their letters"}, q.Ready)
-			f.Title, f.Detail, f.Command = words.Name(q.Title())+" cannot forward its letters", visible.Lines(e.Reasons[i].Text), remedy.Ferry("explain", q.Name)
+			f.Title, f.Detail, f.Command = q.Title()+" cannot forward its letters", visible.Lines(e.Reasons[i].Text), remedy.Ferry("explain", q.Name)
 			all = append(all, f)
 		}
 	}

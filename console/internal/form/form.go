@@ -95,6 +95,25 @@ func (f *Form) Fold(title string, fields ...Field) *Form {
 	return f
 }
 
+// AddAfter adds a field behind the one with a name.
+func (f *Form) AddAfter(name string, field Field) {
+	for i, s := range f.Sections {
+		if at := slices.IndexFunc(s.Fields, func(x Field) bool { return x.Name == name }); at >= 0 {
+			f.Sections[i].Fields = slices.Insert(s.Fields, at+1, field)
+		}
+	}
+}
+
+// Named returns the fields with these names. They are valid until a field is added.
+func (f *Form) Named(names ...string) (found []*Field) {
+	for _, x := range f.fields() {
+		if slices.Contains(names, x.Name) {
+			found = append(found, x)
+		}
+	}
+	return found
+}
+
 func (f *Form) fields() iter.Seq2[*Section, *Field] {
 	return func(yield func(*Section, *Field) bool) {
 		for i := range f.Sections {

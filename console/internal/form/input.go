@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// wasPrefix begins the name under which a browser sends Field.Was.
-const wasPrefix = "was."
+// WasPrefix begins the name under which a browser sends Field.Was.
+const WasPrefix = "was."
 
 // Mistake is an error in the value of a field, or for the Field "" in the whole form.
 type Mistake struct{ Field, Text string }
@@ -48,7 +48,7 @@ func (in *Input) All(name string) []string { return in.values[name] }
 
 // Changed reports whether the user has changed a field of a form that Edits. In other forms it
 // reports whether the field has a value.
-func (in *Input) Changed(name string) bool { return in.Exact(name) != in.Exact(wasPrefix+name) }
+func (in *Input) Changed(name string) bool { return in.Exact(name) != in.Exact(WasPrefix+name) }
 
 // Wrong adds a mistake, and returns all that were found so far.
 func (in *Input) Wrong(field, format string, args ...any) error {
@@ -89,7 +89,7 @@ func Parse[T any](in *Input, name string, parse func(string) (T, error)) (v T) {
 // attempt replaces them.
 func (in *Input) CompareWith(now *Form) {
 	for _, x := range now.fields() {
-		if was := wasPrefix + x.Name; in.values.Has(was) && in.Changed(x.Name) && x.Was != in.Exact(was) && x.Was != in.Exact(x.Name) {
+		if was := WasPrefix + x.Name; in.values.Has(was) && in.Changed(x.Name) && x.Was != in.Exact(was) && x.Was != in.Exact(x.Name) {
 			_ = in.Wrong(x.Name, "Someone has changed this to %.80q meanwhile. Save again to replace that.", x.Was) // Err returns it
 		}
 	}

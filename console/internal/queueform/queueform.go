@@ -15,8 +15,8 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 )
 
-// emptyText stands for the default exchange and the empty key, because an empty field means none.
-const emptyText = `""`
+// EmptyText stands for the default exchange and the empty key, because an empty field means none.
+const EmptyText = `""`
 
 // AddForQueue adds the fields of a new queue.
 func AddForQueue(f *form.Form) *form.Form { return add(f, &client.QueueInfo{}, settings.Queues) }
@@ -64,7 +64,7 @@ func field(s *settings.Setting, q *client.QueueInfo) form.Field {
 	label, v := capitals.Replace(s.Flag), s.Get(settings.Of(q))
 	x := form.Field{Name: s.Flag, Label: strings.ToUpper(label[:1]) + label[1:], Help: strings.ReplaceAll(s.Help, "--", ""), Placeholder: s.Default}
 	if v != s.DefaultValue() {
-		x.Value = cmp.Or(s.Format(v), emptyText)
+		x.Value = cmp.Or(s.Format(v), EmptyText)
 	}
 	switch s.Kind {
 	case settings.Switch:
@@ -116,7 +116,7 @@ func parse(s *settings.Setting, text string) (any, error) {
 	switch {
 	case text == "":
 		return s.DefaultValue(), nil
-	case text == emptyText && s.IsText():
+	case text == EmptyText && s.IsText():
 		return "", nil
 	case s.Kind == settings.Name:
 		return text, client.CheckName(text)

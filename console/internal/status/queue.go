@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
-	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // State is a state in a word or two.
@@ -68,8 +68,22 @@ func (q Queue) Letters() uint64 { return letters.Count(q.QueueInfo) }
 // KeepsLetters reports whether its dead letters stay in its dead-letter queue.
 func (q Queue) KeepsLetters() bool { return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set }
 
-// Title returns its name as pages show it.
-func (q Queue) Title() string { return vhost.Title(q.Name, q.AMQPName) }
+// Title returns its name for a sentence, safe to show.
+func (q Queue) Title() string { return q.names().Title(q.Name) }
+
+// Label returns its name without its vhost.
+func (q Queue) Label() string { return q.names().Label(q.Name) }
+
+func (q Queue) names() words.Names { return func(string) string { return q.AMQPName } }
+
+// RedriveName returns the name with which a command redrives only its dead-letter queue. That is its own name
+// if it can be and AMQP has another one, because --vhost cannot name a dead-letter queue.
+func (q Queue) RedriveName() string {
+	if q.KeepsLetters() && q.Label() != q.Name {
+		return q.Name
+	}
+	return q.DeadLetter
+}
 
 // Waiting returns the messages that are neither ready nor leased, like WAITING of `ferry queue list`.
 func (q Queue) Waiting() uint64 { return q.Scheduled + q.Retrying + q.Parked }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // Command is a call of the program ferry. It is never changed.
@@ -33,6 +35,48 @@ func Ferry(verb string, operands ...string) *Command {
 // Flag returns the command with one more flag, for example Flag("--reason", reason).
 func (c *Command) Flag(name string, values ...string) *Command {
 	return &Command{c.verb, c.operands, append(slices.Clip(c.flags), flag{name, values})}
+}
+
+// On returns the command with other operands.
+func (c *Command) On(operands ...string) *Command { return &Command{c.verb, operands, c.flags} }
+
+// NameFlags are the flags whose value is the name of a queue or exchange.
+var NameFlags = []string{"to", "died-in", "reply-to", "alternate", "dead-letter-to", "dead-letter-exchange"}
+
+// namedOperands says how many operands of a command, or of all in a group, are queues or exchanges.
+var namedOperands = map[string]int{"queue": 1, "exchange": 1, "exchange bind": 2, "exchange unbind": 2, "message": 1, "dlq": 1,
+	"breaker": 1, "group": 1, "consumer": 1, "explain": 1, "publish": 1}
+
+// InVhost returns the command with --vhost and the original names of its queues and exchanges. It returns c if
+// these are the native names, or if --vhost cannot express one of them, such as a dead-letter queue.
+func (c *Command) InVhost(original func(native string) string) *Command {
+	group, _, _ := strings.Cut(c.verb, " ")
+	in := &Command{c.verb, slices.Clone(c.operands), slices.Clone(c.flags)}
+	var names []*string
+	for i := range min(len(c.operands), max(namedOperands[group], namedOperands[c.verb])) {
+		names = append(names, &in.operands[i])
+	}
+	for i, f := range c.flags {
+		if f.name == "--vhost" {
+			return c
+		}
+		if len(f.values) == 1 && slices.Contains(NameFlags, strings.TrimPrefix(f.name, "--")) && f.values[0] != "QUEUE" { // the user fills that in
+			in.flags[i].values = slices.Clone(f.values)
+			names = append(names, &in.flags[i].values[0])
+		}
+	}
+	first := slices.IndexFunc(names, func(name *string) bool { return original(*name) != *name })
+	if first < 0 {
+		return c
+	}
+	v := vhost.Of(*names[first])
+	for _, name := range names {
+		native := *name
+		if *name = original(native); v.Map(*name) != native || !Fits(*name) {
+			return c
+		}
+	}
+	return in.Flag("--vhost", string(v))
 }
 
 // String returns one line for a shell. A name may begin with a hyphen, and then follows "--".

@@ -117,11 +117,11 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 		return w
 	}
 	for _, page := range [][2]string{
-		{"", `Ready</dt><dd>1<.*/dead">1<.*orders.dlq in vhost shop has 1 dead letter`},
-		{"dead", `1 dead letter\..*>orders.dlq in vhost shop<`},
-		{"queues?filter=%3Cord", `>&lt;orders&gt; in vhost shop<`},
+		{"", `Ready</dt><dd>1<.*/dead">1<.*“orders.dlq” in vhost “shop” has 1 dead letter`},
+		{"dead", `1 dead letter\..*>orders.dlq<.*"vhost">shop<`},
+		{"queues?filter=%3Cord", `>&lt;orders&gt;<.*"vhost">shop<`},
 		{"dead/" + orders + ".dlq", `passes its dead letters on`},
-		{"dead/" + holder, `1 × KeyError: sku.*Died in &lt;orders&gt; in vhost shop.*Traceback:\n`},
+		{"dead/" + holder, `1 × KeyError: sku.*Died in “&lt;orders&gt;” in vhost “shop”.*Traceback:\n`},
 		{"messages/" + letter.ID + "?queue=" + holder, `message-return.*\nKeyError: sku</dd>.*AMQP message_id</dt><dd>m-7`},
 	} {
 		require.Regexp(t, "(?s)"+page[1], serve(http.MethodGet, page[0], nil).Body.String())
