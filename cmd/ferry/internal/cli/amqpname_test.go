@@ -98,3 +98,30 @@ func TestAProtectingPolicySaysWhichPolicyCounts(t *testing.T) {
 	}
 	require.Regexp(t, `(?s)Set by a policy: +failure-limit, breaker\n.*Failure limit: +3, then kept`, x.ok("queue show q"))
 }
+
+func TestACommandThatMissesANameSaysWhichVhostHasIt(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	x.ok("queue create payments --vhost shop", "queue create payments --vhost <b>", "exchange create events --vhost shop",
+		"queue create mails --vhost shop", "queue create failed.dlq --vhost /", "queue create both", "queue create both --vhost shop")
+	for line, want := range map[string]string{
+		"queue show payments":                 `; the vhosts "<b>", "shop" have the queue "payments": ferry queue show payments --vhost '<b>'`,
+		"explain mails --vhost /shop -o json": `; the vhost "shop" has the queue "mails": ferry explain mails -o json --vhost shop`,
+		"queue pause --vhost=x -- mails":      ": ferry queue pause --vhost shop -- mails",
+		"message browse failed.dlq":           ": ferry message browse failed.dlq --vhost /",
+		"exchange show events":                `the exchange "events": ferry exchange show events --vhost shop`,
+		"exchange bind events mails":          ": ferry exchange bind events mails --vhost shop",
+		"cron list --to mails":                ": ferry cron list --to mails --vhost shop",
+		"dlq redrive mails --all":             ": ferry dlq redrive mails --all --vhost shop",
+		"consume mails":                       ": ferry consume mails --vhost shop",
+		"publish mails private":               ": repeat the command with --vhost shop",
+	} {
+		require.Contains(t, x.run(ExitNotFound, line).err, want+"\n")
+	}
+	for _, line := range []string{"queue show events", "queue show nothing", "group resume both nothing"} {
+		require.NotContains(t, x.run(ExitNotFound, line).err, "vhost")
+	}
+	require.Contains(t, x.run(ExitUsage, "queue show <b>").err, "add --vhost")
+	ann := x.node.Credentials(x.node.AddUser(&access.User{Name: "ann", Look: []string{"vhost.shop.>"}}))
+	require.Contains(t, x.run(ExitRefused, "queue show payments --url "+x.node.NativeURL+" --credentials "+ann).err, `; the vhost "shop" has the queue`)
+}

@@ -27,7 +27,11 @@ func checkArguments(use string) cobra.PositionalArgs {
 			if !ok {
 				return usagef("%s: one argument too many: %q", path, arg)
 			}
-			if fault := argumentFault(word, arg); fault != "" {
+			fault := argumentFault(word, arg)
+			if kind := c.Parent().Name(); word == "NAME" && (kind == "queue" || kind == "exchange") {
+				fault = nativeNameFault(arg, kind)
+			}
+			if fault != "" {
 				return usagef("%s: %s %q: %s", path, word, arg, fault)
 			}
 		}

@@ -2,16 +2,20 @@ package cli
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
-
-// vhostFlags are the flags whose value is the name of a queue or exchange.
-var vhostFlags = []string{"to", "died-in", "reply-to", "alternate", "dead-letter-to", "dead-letter-exchange"}
 
 // inVhost reports whether a word in the line of use of a command stands for a queue or exchange.
 func inVhost(c *cobra.Command, word string) bool {
@@ -32,30 +36,151 @@ func (a *app) acceptVhost(c *cobra.Command) {
 		return
 	}
 	given := f.String("vhost", "", "queues and exchanges are named as in this AMQP virtual host, such as /")
-	check := c.Args
+	check, run := c.Args, c.RunE
+	var named []typedName
 	c.Args = func(c *cobra.Command, args []string) (err error) {
+		named = typedNames(c, words, args)
 		if !f.Changed("vhost") {
 			return check(c, args)
 		}
 		if a.vhost, err = vhost.Parse(*given); err != nil {
 			return quoted("vhost", *given, err.Error())
 		}
-		for i, arg := range args {
-			if word, _ := wordOf(words, i); inVhost(c, word) && word != "PREFIX" {
-				if args[i] = a.vhost.Map(arg); word == "NAME" && vhost.IsHashed(args[i]) {
-					a.nameLabels = map[string]string{vhost.NameLabel: vhost.Clean(arg)}
-				}
+		for _, n := range named {
+			native := a.vhost.Map(n.text)
+			if n.word == "NAME" && vhost.IsHashed(native) {
+				a.nameLabels = map[string]string{vhost.NameLabel: vhost.Clean(n.text)}
 			}
-		}
-		for _, name := range vhostFlags {
-			if flag := f.Lookup(name); f.Changed(name) {
-				if err := flag.Value.Set(a.vhost.Map(flag.Value.String())); err != nil {
-					return err
-				}
+			if err := n.set(native); err != nil {
+				return err
 			}
 		}
 		return check(c, args)
 	}
+	c.RunE = func(c *cobra.Command, args []string) error {
+		err := run(c, args)
+		// A user with rights in only one vhost is refused before the name is looked up.
+		e, _ := errors.AsType[*client.Error](err)
+		if denied := e != nil && e.Code == api.CodeDenied && e.Op != "dial"; named != nil && (denied || exitCode(err) == ExitNotFound) {
+			return fmt.Errorf("%w%s", err, a.vhostAdvice(c, named))
+		}
+		return err
+	}
+}
+
+// typedName is an argument or a flag that names a queue or exchange.
+type typedName struct {
+	text string
+	word string // in the line of use, or the name of the flag
+	set  func(string) error
+}
+
+func typedNames(c *cobra.Command, words, args []string) (all []typedName) {
+	for i, arg := range args {
+		if word, _ := wordOf(words, i); inVhost(c, word) && word != "PREFIX" {
+			all = append(all, typedName{arg, word, func(native string) error { args[i] = native; return nil }})
+		}
+	}
+	for _, name := range remedy.NameFlags {
+		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed {
+			all = append(all, typedName{flag.Value.String(), name, flag.Value.Set})
+		}
+	}
+	return all
+}
+
+// kind returns "queue" or "exchange".
+func (n typedName) kind(c *cobra.Command) string {
+	toExchange, _ := c.Flags().GetBool("to-exchange") // false without such a flag
+	if slices.Contains([]string{"EXCHANGE", "alternate", "dead-letter-exchange"}, n.word) || toExchange || n.word == "NAME" && c.Parent().Name() == "exchange" {
+		return "exchange"
+	}
+	return "queue"
+}
+
+const vhostsSaid = 5 // in one error
+
+// vhostAdvice returns in which vhosts a missing name exists, and the command for the first of them. It returns ""
+// if it cannot find out.
+func (a *app) vhostAdvice(c *cobra.Command, named []typedName) string {
+	ctx, cancel := context.WithTimeout(c.Context(), a.flags.timeout)
+	defer cancel()
+	conn, err := a.connect(ctx, silently)
+	if err != nil {
+		return ""
+	}
+	defer conn.Close() // it has only read
+	for _, n := range named {
+		found := a.otherVhosts(ctx, conn, n.kind(c), n.text)
+		if len(found) == 0 {
+			continue
+		}
+		where := fmt.Sprintf("the vhost %q has", found[0])
+		if len(found) > 1 {
+			where = "the vhosts " + strconv.Quote(found[0])
+			for _, v := range found[1:min(len(found), vhostsSaid)] {
+				where += ", " + strconv.Quote(v)
+			}
+			if len(found) > vhostsSaid {
+				where += fmt.Sprintf(" and %d more", len(found)-vhostsSaid)
+			}
+			where += " have"
+		}
+		return fmt.Sprintf("; %s the %s %q: %s", where, n.kind(c), n.text, a.lineInVhost(c, found[0]))
+	}
+	return ""
+}
+
+// otherVhosts returns the vhosts with a queue or exchange of a name, or nil if the command has not missed it.
+// Lists have only what the user may see, and cause no refusal in the audit log.
+func (a *app) otherVhosts(ctx context.Context, conn *client.Conn, kind, name string) (found []string) {
+	meant := name
+	if a.vhost != "" {
+		meant = a.vhost.Map(name)
+	}
+	for _, prefix := range []string{meant, vhost.Default.Map(name), vhost.Root} {
+		var natives []string // a list ends with an empty name at an error
+		if kind == "exchange" {
+			for e := range conn.Exchanges(ctx, prefix) {
+				natives = append(natives, e.Name)
+			}
+		} else {
+			for q := range conn.Queues(ctx, prefix) {
+				natives = append(natives, q.Name)
+			}
+		}
+		for _, native := range natives {
+			if native == meant {
+				return nil
+			}
+			if v := vhost.Of(native); v.Map(name) == native {
+				found = append(found, string(v))
+			}
+		}
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+// lineInVhost returns the command line with another --vhost. If the line may have a password or a message,
+// which do not belong into logs, it says only what to change.
+func (a *app) lineInVhost(c *cobra.Command, v string) string {
+	flag := "--vhost " + remedy.Quote(v)
+	if c.Flags().Changed("url") && strings.ContainsAny(a.flags.url, "@?") || strings.Contains(c.Use, "MESSAGE") {
+		return "repeat the command with " + flag
+	}
+	line := []string{"ferry"}
+	for i := 0; i < len(a.args); i++ {
+		switch arg := a.args[i]; {
+		case flag != "" && arg == "--":
+			line, flag = append(line, flag, arg), ""
+		case flag != "" && arg == "--vhost":
+			i++
+		case flag == "" || !strings.HasPrefix(arg, "--vhost="):
+			line = append(line, remedy.Quote(arg))
+		}
+	}
+	return strings.TrimSpace(strings.Join(append(line, flag), " "))
 }
 
 // listed returns the native prefix with which a list is read, and which of its items are wanted. args has the
