@@ -90,6 +90,7 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 	}
 	for pattern, page := range map[string]func(*caller, *http.Request) (view, error){
 		"{$}":                     (*caller).overview,
+		"flow":                    (*caller).flow,
 		"queues":                  (*caller).queues,
 		"queues/{queue}":          (*caller).queue,
 		"queues/{queue}/messages": (*caller).messages,

@@ -7,8 +7,8 @@
 //
 // Start with New. Each page has a file of its name, and a template in web (see web.go). The packages
 // in internal know nothing of requests: finding decides what the overview warns of, history and chart
-// make the charts, and table sorts lists. Each command on a page is a remedy.Command, so the page says
-// what it destroys.
+// make the charts, flow draws the flow, and table sorts lists. Each command on a page is a remedy.Command,
+// so the page says what it destroys.
 //
 // actions.go has the table of all that a user can change, and task.go serves an action and its form.
 // The packages form, queueform and messageform describe forms and read their input.

@@ -42,6 +42,7 @@ type sampler struct {
 	tried   chan struct{}      // closed after the first attempt to read
 	rereads chan chan struct{} // run closes each channel when it has read the queues again
 	outages finding.Outages
+	wiring  wiringReader
 
 	// Only run uses these.
 	finder  finding.Finder
@@ -75,7 +76,8 @@ type sample struct {
 	cluster  status.Cluster
 	may      rights            // of its user; nil: all
 	seesAll  bool              // its user may look at every queue
-	findings []finding.Finding // ranked
+	found    []finding.Finding // each by itself
+	findings []finding.Finding // joined and ranked
 	totals   totals
 }
 
@@ -143,7 +145,8 @@ func ageOf(q *client.QueueInfo, at time.Time) time.Duration {
 }
 
 func newSampler(o *Options, user string) *sampler {
-	return &sampler{o: o, user: user, tried: make(chan struct{}), rereads: make(chan chan struct{}), queues: map[string]*series{}}
+	return &sampler{o: o, user: user, tried: make(chan struct{}), rereads: make(chan chan struct{}), queues: map[string]*series{},
+		wiring: wiringReader{asks: make(chan chan struct{})}}
 }
 
 func (s *sampler) run(ctx context.Context) {
@@ -167,6 +170,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { s.outages.Watch(ctx, conn) })
+	watching.Go(func() { s.wiring.serve(ctx, conn, s.last) })
 	var visitor chan struct{} // waits for the next sample
 	for {
 		began := time.Now()
@@ -395,8 +399,9 @@ func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
 	if next.drops = drops; err != nil && s.regular != nil { // the rest of the sample is still of use
 		next.drops = s.regular.drops
 	}
-	next.findings = finding.Rank(s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
-		Drops: next.drops, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown}))
+	next.found = s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
+		Drops: next.drops, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
+	next.findings = finding.Rank(next.found)
 }
 
 // seesAll reports whether the user may look at every queue. A console without users does not know the

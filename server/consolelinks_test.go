@@ -23,7 +23,7 @@ func TestNoLinkMakesTheConsoleSaySomething(t *testing.T) {
 	require.NoError(t, err)
 	id := r.ID.String()
 
-	paths := []string{"", "queues", "queues/*", "queues/orders/messages", "queues/*/messages", "messages/*", "messages/" + id, "messages/" + id + "/body",
+	paths := []string{"", "flow", "queues", "queues/*", "queues/orders/messages", "queues/*/messages", "messages/*", "messages/" + id, "messages/" + id + "/body",
 		"dead/*", "topics/*", "topics/events", "exchanges", "exchanges/*", "schedules", "design", "do/*"}
 	for route := range routeRows {
 		if action, found := strings.CutPrefix(route, "POST /console/do/"); found {

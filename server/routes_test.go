@@ -52,6 +52,7 @@ var routeRows = map[string]routeRow{
 
 	"/console/":                            {path: "/console/nothing", status: http.StatusNotFound},
 	"GET /console/{$}":                     {},
+	"GET /console/flow":                    {},
 	"GET /console/queues":                  {},
 	"GET /console/dead":                    {},
 	"GET /console/topics":                  {},

@@ -18,7 +18,7 @@ func unaskedDrops(s *Sample) (all []Finding) {
 		f.Title = f.subject + " has dropped " + words.Plural(d.Messages, "message") + ": " + d.Reason.String()
 		f.Aside, f.Detail, f.Remedy = "the last "+words.Ago(max(ago, 0)), "No setting has asked for this: "+d.Reason.Text()+".", d.Reason.Remedy()
 		if _, isQueue := s.queue(d.Name); isQueue {
-			f.Command = remedy.Ferry("queue show", d.Name)
+			f.queue, f.Command = d.Name, remedy.Ferry("queue show", d.Name)
 		}
 		all = append(all, f)
 	}

@@ -1,0 +1,48 @@
+//go:build console
+
+package console_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+)
+
+func TestFlowInABrowser(t *testing.T) {
+	c, conn := startCluster(t)
+	const markup = `</title></svg><img src=x>`
+	ctx, shop := t.Context(), vhost.Name("shop")
+	_, err := conn.CreateExchange(ctx, shop.Map(markup), client.Exchange{Labels: map[string]string{vhost.NameLabel: markup}})
+	require.NoError(t, err)
+	for _, name := range []string{"orders", markup, strings.Repeat("注文", 30), longName} {
+		_, err := conn.CreateQueueWithOptions(ctx, shop.Map(name), client.QueueSettings{}, client.QueueOptions{Labels: map[string]string{vhost.NameLabel: name}})
+		require.NoError(t, err)
+		require.NoError(t, conn.Bind(ctx, client.Binding{Source: shop.Map(markup), Destination: shop.Map(name), Key: name}))
+	}
+	b := startBrowser(t)
+	b.open(c.Nodes()[0], "queues/"+shop.Map("orders"))
+	b.open(c.Nodes()[0], "flow"+b.eval(`every("#state a[href*=flow]").map(a => a.search)`)[0])
+	b.waitFor("#flow", "long-W")
+	const places = `every(".box:not(.consumers) > rect").map(r => JSON.stringify(r.getBoundingClientRect()))`
+	before := b.eval(places)
+	require.Len(t, before, 5)
+
+	publish(t, conn, shop.Map("orders"), 3, "an order")
+	hang(t, dial(t, c, "<img src=x>"), shop.Map(markup))
+	for _, text := range []string{"3 messages", "no consumer", "1 consumer", markup, "vhost shop"} {
+		b.waitFor("#flow", text)
+	}
+	require.Equal(t, before, b.eval(places))
+	require.Empty(t, b.eval(`every("main img").map(nameOf)`))
+	require.NotContains(t, b.eval(`[document.getElementById("flow").textContent]`)[0], "vhost.shop")
+	b.checkLooks("flow", func(look string) {
+		require.Empty(t, b.eval(`every(".flow text").filter(e => e.getComputedTextLength() > e.parentNode.width.baseVal.value).map(e => e.textContent)`), "clipped, %s", look)
+	})
+	b.do(chromedp.EmulateViewport(1280, 900), chromedp.Click(".box.marked"), chromedp.WaitVisible("#tiles"))
+	require.Equal(t, []string{"/console/queues/vhost.shop.orders"}, b.eval("[location.pathname]"))
+}

@@ -1,0 +1,25 @@
+package finding
+
+import (
+	"cmp"
+
+	"github.com/ferrymq/ferrymq/console/internal/status"
+)
+
+// badges name the findings whose harm alone would say too little.
+var badges = map[kind]string{grows: "backlog grows", old: "old messages", died: "messages died", dead: "dead letters", full: "near its limit"}
+
+// Queue returns the native name of the queue that the finding is about, or "".
+func (f Finding) Queue() string { return f.queue }
+
+// Badge returns a word or two for a queue with this finding. A bad state of the queue comes first, because it names the cause.
+func (f Finding) Badge(q status.Queue) status.State {
+	if s := q.State(); s != status.Works && s != status.Empty {
+		return s
+	}
+	harm := f.Harm.Label()
+	if f.Harm == Lost {
+		harm.Text = "messages lost"
+	}
+	return status.State{Text: cmp.Or(badges[f.kind], harm.Text), Class: cmp.Or(harm.Class, status.Notice)}
+}

@@ -1,0 +1,269 @@
+// Package flow draws the ways of messages from left to right: schedules, exchanges, topics, queues,
+// consumers and dead letters. It knows nothing of requests, and leaves the markup to a template.
+//
+// Start reading at Draw. graph.go connects what a user sees and chooses a part of it, layout.go gives
+// each node its place, and picture.go makes the boxes, arrows and texts.
+package flow
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	nodesMax      = 50 // in a picture; the small boxes beside a queue do not count
+	edgesMax      = 200
+	neighboursMax = 10 // on one side of a node, in the picture around a queue
+)
+
+// Wiring is what leads to and from the queues.
+type Wiring struct {
+	Exchanges []client.ExchangeInfo
+	Bindings  []client.BindingInfo
+	Topics    []client.TopicInfo
+	Schedules []client.ScheduleInfo
+	Consumers []client.ConsumerInfo
+}
+
+// The kinds of nodes and edges are also their classes in the style sheet.
+const (
+	schedule = "schedule"
+	exchange = "exchange"
+	topic    = "topic"
+	queue    = "queue"
+	folded   = "temporary" // all temporary queues with the same sources
+
+	route = "route"
+	dead  = "dead"
+)
+
+type nodeID struct{ kind, native string }
+
+type node struct {
+	nodeID
+	name    string // as its user knows it
+	vhost   vhost.Name
+	info    any            // a pointer into the Wiring; nil for a queue, and if only the name is known
+	queues  []status.Queue // one, or those that are folded
+	in, out []*edge
+	omitted int // edges that are not in the picture
+	cell
+}
+
+// edge stands for all bindings between two nodes, or for another way of messages.
+type edge struct {
+	ends
+	keys    []string
+	stopped bool
+	via     []*cell // its passages through columns, from left to right
+	port    int     // where it arrives, below the top of its target
+}
+
+type ends struct {
+	from, to *node
+	kind     string
+}
+
+type graph struct {
+	nodes   map[nodeID]*node
+	edges   map[ends]*edge
+	ofQueue map[string]*node
+}
+
+func byName(a, b *node) int {
+	return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.native, b.native), cmp.Compare(a.kind, b.kind))
+}
+
+// node returns a node, and adds it if it is new.
+func (g *graph) node(kind, native string) *node {
+	id := nodeID{kind, native}
+	if g.nodes[id] == nil {
+		g.nodes[id] = &node{nodeID: id, name: vhost.Original(native, nil), vhost: vhost.Of(native)}
+	}
+	return g.nodes[id]
+}
+
+// connect adds a key to an edge. It ignores a nil target, because queues and wiring are read at different times.
+func (g *graph) connect(from, to *node, kind, key string, stopped bool) {
+	if to == nil {
+		return
+	}
+	e := g.edges[ends{from, to, kind}]
+	if e == nil {
+		e = &edge{ends: ends{from, to, kind}}
+		g.edges[e.ends], from.out, to.in = e, append(from.out, e), append(to.in, e)
+	}
+	if e.stopped = e.stopped || stopped; key != "" {
+		e.keys = append(e.keys, key)
+	}
+}
+
+// newGraph connects all that a user sees. It does not fold the queue with the native name focus.
+func newGraph(s *Scene, focus string) *graph {
+	g := &graph{map[nodeID]*node{}, map[ends]*edge{}, map[string]*node{}}
+	g.addQueues(s, focus)
+	for i, t := range s.Topics {
+		g.node(topic, t.Name).info = &s.Topics[i]
+	}
+	for i, e := range s.Exchanges {
+		n := g.node(exchange, e.Name)
+		if n.name, n.info = vhost.Original(e.Name, e.Labels), &s.Exchanges[i]; e.Alternate != "" {
+			g.connect(n, g.node(exchange, e.Alternate), route, "(no match)", e.Stopped)
+		}
+	}
+	for _, b := range s.Bindings {
+		from, to := g.node(exchange, b.Source), g.ofQueue[b.Destination]
+		if b.ToExchange {
+			to = g.node(exchange, b.Destination)
+		}
+		g.connect(from, to, route, keyOf(from, b.Binding), b.Stopped)
+	}
+	for i, x := range s.Schedules {
+		n, to := g.node(schedule, x.Target+" "+x.Name), g.ofQueue[x.Target]
+		if n.name, n.info = x.Name, &s.Schedules[i]; x.ToTopic {
+			to = g.node(topic, x.Target)
+		}
+		g.connect(n, to, route, "", false)
+	}
+	for _, q := range s.Queues {
+		if q.Topic != "" {
+			g.connect(g.node(topic, q.Topic), g.ofQueue[q.Name], route, q.Filter, q.Stopped)
+		}
+		if !q.IsDeadLetters() && !q.KeepsLetters() {
+			g.connect(g.ofQueue[q.Name], g.letterTarget(q), dead, "", false)
+		}
+	}
+	maps.DeleteFunc(g.nodes, func(_ nodeID, n *node) bool {
+		e, ok := n.info.(*client.ExchangeInfo)
+		return ok && e.Standard && len(n.in)+len(n.out) == 0
+	})
+	return g
+}
+
+func (g *graph) addQueues(s *Scene, focus string) {
+	sources := map[string][]string{}
+	for _, b := range s.Bindings {
+		if !b.ToExchange {
+			sources[b.Destination] = append(sources[b.Destination], b.Source)
+		}
+	}
+	for _, q := range s.Queues {
+		n := g.ofQueue[strings.TrimSuffix(q.Name, api.DeadLetterSuffix)]
+		if n == nil { // else q has the dead letters of n
+			if q.Name != focus && isTemporary(q) {
+				n = g.node(folded, vhost.Of(q.Name).Prefix()+q.Topic+" "+strings.Join(slices.Compact(sources[q.Name]), " "))
+			} else {
+				n = g.node(queue, q.Name)
+			}
+			n.name, n.queues = nameOf(q), append(n.queues, q)
+		}
+		g.ofQueue[q.Name] = n
+	}
+}
+
+func nameOf(q status.Queue) string { return cmp.Or(q.AMQPName, vhost.Original(q.Name, nil)) }
+
+func isTemporary(q status.Queue) bool {
+	var o client.QueueOptions
+	if q.Rules.AutoDelete || q.Rules.ExpiresAfterMs > 0 { // only then is it worth parsing the declaration
+		o = client.QueueOptions{AutoDelete: true, Labels: map[string]string{vhost.DeclarationLabel: q.AMQPDeclaration}}
+	}
+	return q.Session || q.Rules.Owned || declaration.IsTemporary(q.Name, o)
+}
+
+// keyOf returns the part of a binding that its exchange compares with a message.
+func keyOf(from *node, b client.Binding) string {
+	if e, ok := from.info.(*client.ExchangeInfo); ok {
+		switch e.Type {
+		case client.ExchangeFanout:
+			return ""
+		case client.ExchangeHeaders:
+			return b.Arguments.String()
+		case client.ExchangeConsistentHash:
+			return "weight " + b.Key
+		}
+	}
+	return b.Key
+}
+
+// letterTarget returns the node to which a queue forwards its dead letters.
+func (g *graph) letterTarget(q status.Queue) *node {
+	target, r, v := q.DeadLetterTarget, q.Rules.DeadLetterRoute, vhost.Of(q.Name)
+	if target == "" && r.Exchange == "" {
+		if target = r.Key; target != api.HiddenName {
+			target = v.Map(target)
+		}
+	}
+	switch {
+	case target == "":
+		return g.node(exchange, cmp.Or(r.Exchange, v.Prefix()))
+	case g.ofQueue[target] == nil:
+		return g.node(queue, target)
+	}
+	return g.ofQueue[target]
+}
+
+// around returns a queue, the ways to and from it, and the other targets of its sources, the nearest first.
+func around(focus *node) []*node {
+	all := []*node{focus}
+	step := func(from []*node, forward bool) (next []*node) {
+		for _, n := range from {
+			edges := n.in
+			if forward {
+				edges = n.out
+			}
+			for _, e := range edges[:min(len(edges), neighboursMax)] {
+				if m := e.other(n); len(all) < nodesMax && !slices.Contains(all, m) {
+					all, next = append(all, m), append(next, m)
+				}
+			}
+		}
+		return next
+	}
+	sources := step(all[:1], false)
+	for up, down := sources, all[:1]; len(up)+len(down) > 0; {
+		down, up = step(down, true), step(up, false)
+	}
+	step(sources, true)
+	return all
+}
+
+func (e *edge) other(n *node) *node {
+	if e.from == n {
+		return e.to
+	}
+	return e.from
+}
+
+// detach removes the edges that lead out of a set of nodes, and those beyond edgesMax. It returns the
+// number of the latter.
+func detach(nodes []*node) (excess int) {
+	kept := map[*edge]bool{}
+	for _, n := range nodes {
+		for _, e := range n.out {
+			switch {
+			case !slices.Contains(nodes, e.to):
+			case len(kept) == edgesMax:
+				excess++
+			default:
+				slices.Sort(e.keys)
+				kept[e], e.keys = true, slices.Compact(e.keys)
+			}
+		}
+	}
+	omit := func(e *edge) bool { return !kept[e] }
+	for _, n := range nodes {
+		had := len(n.in) + len(n.out)
+		n.in, n.out = slices.DeleteFunc(n.in, omit), slices.DeleteFunc(n.out, omit)
+		n.omitted = had - len(n.in) - len(n.out)
+	}
+	return excess
+}

@@ -1,0 +1,407 @@
+package flow
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/rivo/uniseg"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// Names and labels have a font of fixed width, so that the server knows their size.
+	nameCell, labelCell = 7.3, 6.7
+	padding             = 12
+	headingHeight       = 32
+	listedMax           = 20 // names in a tooltip, and queues in Picture.Elsewhere
+)
+
+// Scene is all that a user sees.
+type Scene struct {
+	Wiring
+	Queues   []status.Queue    // by name, with the dead-letter queues
+	Findings []finding.Finding // not joined
+	Complete bool              // a name that is not in the scene does not exist
+}
+
+// Scope is a part of a scene. Empty fields mean all of it.
+type Scope struct {
+	Vhost vhost.Name
+	Queue string // its native name, or its name in the vhost
+}
+
+// Picture is a part of a scene. Its texts have no invisible characters, but markup is not escaped.
+type Picture struct {
+	Scope         // smaller than what was asked for, if that has too many boxes
+	Narrowed      bool
+	Width, Height int
+	Headings      []Text
+	Groups        []Group
+	Excess        int // arrows between its boxes that are left out
+	Vhosts        []vhost.Name
+	Findings      []finding.Finding // of its queues
+	Elsewhere     []status.Queue    // some queues with findings that it does not show
+}
+
+// Group has connected boxes. Their places are relative to its own.
+type Group struct {
+	X, Y   int
+	Boxes  []Box
+	Arrows []Arrow
+}
+
+// Box is a rectangle with texts. Its Link is relative to the console, or "".
+type Box struct {
+	Rect
+	ID, Class, Link, Tip string
+	Texts                []Text
+	Badge                *Text // says what is wrong
+}
+
+// Arrow is an SVG path with its labels.
+type Arrow struct {
+	Class, Path, Tip string
+	Texts            []Text
+}
+
+// Text is a line that is clipped to a rectangle.
+type Text struct {
+	Rect
+	Class, Text string
+}
+
+// Draw returns the picture of a scope. It has no groups if the scene has nothing in the scope.
+func Draw(s *Scene, scope Scope) (p Picture) {
+	focus := s.find(scope)
+	g := newGraph(s, focus)
+	nodes := p.choose(g, scope, g.ofQueue[focus])
+	p.Excess = detach(nodes)
+	d := drawing{Scene: s, worst: map[string]finding.Finding{}, programs: map[*node][]string{}}
+	if p.Queue != "" && len(nodes) > 0 {
+		d.focus = nodes[0]
+	}
+	for _, f := range s.Findings {
+		switch n := g.ofQueue[f.Queue()]; {
+		case n == nil:
+		case slices.Contains(nodes, n):
+			if old, ok := d.worst[f.Queue()]; !ok || f.Harm < old.Harm {
+				d.worst[f.Queue()] = f
+			}
+			p.Findings = append(p.Findings, f)
+		case len(p.Elsewhere) < listedMax && n.kind == queue && !slices.Contains(p.Elsewhere, n.queues[0]):
+			p.Elsewhere = append(p.Elsewhere, n.queues[0])
+		}
+	}
+	for _, c := range s.Consumers {
+		if n := g.ofQueue[c.Queue]; c.Name != "" && c.Node != "" && !strings.HasSuffix(c.Queue, api.DeadLetterSuffix) {
+			d.programs[n] = append(d.programs[n], c.Name)
+		}
+	}
+	groups := groupsOf(nodes)
+	p.pack(groups)
+	for _, g := range groups {
+		p.Groups = append(p.Groups, d.group(g))
+	}
+	return p
+}
+
+// find returns the native name of the queue of a scope, or "".
+func (s *Scene) find(scope Scope) string {
+	for _, name := range []string{cmp.Or(scope.Vhost, vhost.Default).Map(scope.Queue), scope.Queue} {
+		if name == "" || status.Find(s.Queues, name) != nil {
+			return name
+		}
+	}
+	if i := slices.IndexFunc(s.Queues, func(q status.Queue) bool { return nameOf(q) == scope.Queue }); i >= 0 {
+		return s.Queues[i].Name
+	}
+	return ""
+}
+
+// choose returns the nodes to draw, and sets the scope. It narrows by names and not by findings, so that
+// the next update shows the same part.
+func (p *Picture) choose(g *graph, scope Scope, focus *node) []*node {
+	nodes := slices.SortedFunc(maps.Values(g.nodes), byName)
+	for _, n := range nodes {
+		p.Vhosts = append(p.Vhosts, n.vhost)
+	}
+	if p.Scope, p.Vhosts = scope, slices.Compact(p.Vhosts); scope.Queue == "" {
+		if p.Vhost == "" && len(nodes) > nodesMax {
+			p.Vhost, p.Narrowed = p.Vhosts[0], true
+		}
+		nodes = slices.DeleteFunc(nodes, func(n *node) bool { return p.Vhost != "" && !n.vhost.Is(string(p.Vhost)) })
+		if len(nodes) <= nodesMax {
+			return nodes
+		}
+		dull := func(n *node) int { return 2*last(n.kind != queue) + last(len(n.in)+len(n.out) == 0) }
+		focus, p.Narrowed = slices.MinFunc(nodes, func(a, b *node) int { return dull(a) - dull(b) }), true
+	}
+	if focus == nil {
+		return nil
+	}
+	p.Scope = Scope{focus.vhost, focus.name}
+	return around(focus)
+}
+
+// pack places groups in rows, below the heading of their vhost.
+func (p *Picture) pack(groups []*group) {
+	for i, g := range groups {
+		v, before := g.nodes[0].vhost, groups[max(i-1, 0)]
+		g.X, g.Y = margin, p.Height+groupGap
+		if i == 0 || v != before.nodes[0].vhost {
+			if len(p.Vhosts) > 1 || v != vhost.Default {
+				p.Headings = append(p.Headings, text("heading", "vhost "+string(v), g.X, g.Y, 2*queueWidth))
+				g.Y, p.Width = g.Y+headingHeight, max(p.Width, 2*(queueWidth+margin))
+			}
+		} else if x := before.right() + groupGap; g.section() == 1 && before.section() == 1 && x+g.W+margin <= pageWidth {
+			g.X, g.Y = x, before.Y
+		}
+		p.Width, p.Height = max(p.Width, g.right()+margin), max(p.Height, g.bottom())
+	}
+	p.Height += groupGap
+}
+
+// Shrinks reports whether the picture is still readable at the width of the page.
+func (p Picture) Shrinks() bool { return p.Width <= pageWidth*3/2 }
+
+// drawing has what boxes show beside their nodes.
+type drawing struct {
+	*Scene
+	focus    *node
+	worst    map[string]finding.Finding // by queue
+	programs map[*node][]string         // the names of consumers
+}
+
+func (d *drawing) group(g *group) Group {
+	out := Group{X: g.X, Y: g.Y}
+	for _, n := range g.nodes {
+		b := Box{Rect: n.Rect, ID: n.kind + "-" + url.QueryEscape(n.native), Class: n.kind, Tip: visible.Lines(n.name + " in vhost " + string(n.vhost))}
+		var beside []Box
+		if n.queues == nil {
+			d.hub(&b, n)
+		} else {
+			beside = d.queue(&b, n)
+		}
+		if n.omitted > 0 {
+			b.write("note", words.Plural(n.omitted, "arrow")+" not shown")
+		}
+		if n == d.focus {
+			b.Class += " focus"
+		}
+		out.Boxes = append(append(out.Boxes, b), beside...)
+		for _, to := range beside {
+			out.Arrows = append(out.Arrows, Arrow{Class: to.Class, Path: fmt.Sprintf("M%d %d H%d", b.right(), to.Y+to.H/2, to.X)})
+		}
+	}
+	for _, e := range g.edges {
+		out.Arrows = append(out.Arrows, g.arrow(e))
+	}
+	return out
+}
+
+// hub fills the box of a schedule, topic or exchange, or of a name that the scene does not have.
+func (d *drawing) hub(b *Box, n *node) {
+	note := n.kind
+	switch x := n.info.(type) {
+	case *client.ExchangeInfo:
+		b.Link, note = "exchanges/"+words.Path(x.Name), strings.TrimPrefix(x.Type.String(), "x-")+" exchange"
+		if x.Bindings == 0 && x.Alternate == "" && len(n.in) > 0 {
+			b.mark(status.State{Text: "no binding", Class: status.Blocked})
+		}
+	case *client.TopicInfo:
+		b.Link = "topics/" + words.Path(x.Name)
+	case *client.ScheduleInfo:
+		b.Link, note = "schedules?target="+url.QueryEscape(x.Target), cmp.Or(x.Cron, "every "+duration.Format(x.Every))
+		if x.Stopped || x.Refused != "" {
+			b.mark(status.State{Text: "cannot publish", Class: status.Urgent})
+		} else if x.Paused {
+			b.mark(status.Paused)
+		}
+	default:
+		if _, standard := api.StandardExchange(n.name); standard {
+			b.Link = "exchanges/" + words.Path(n.native)
+		} else if d.Complete && n.name != "" && n.name != api.HiddenName {
+			b.mark(status.State{Text: "does not exist", Class: status.Urgent})
+		}
+	}
+	b.Tip += "\n" + visible.Lines(note)
+	b.write("name", cmp.Or(n.name, "(default)"))
+	b.write("note", note)
+}
+
+// queue fills the box of a queue or of folded queues, and returns the boxes of its consumers and dead letters.
+func (d *drawing) queue(b *Box, n *node) (beside []Box) {
+	var (
+		backlog, letters uint64
+		in, out          float32
+		consumers        int
+		names            []string
+	)
+	b.W = queueWidth
+	first := n.queues[0]
+	for _, q := range n.queues {
+		backlog, in, out, consumers, names = backlog+q.Backlog(), in+q.In, out+q.Out, consumers+q.Connected(), append(names, nameOf(q))
+		if l := status.Find(d.Queues, q.DeadLetter); l != nil {
+			letters += l.Letters()
+		}
+		if f, ok := d.worst[q.Name]; ok {
+			b.mark(f.Badge(q))
+		}
+	}
+	name, lettersLink := n.name, "dead/"+words.Path(first.DeadLetter)
+	if b.Link = "queues/" + words.Path(first.Name); n.kind == folded {
+		name, b.Tip = words.Plural(len(n.queues), "temporary queue"), tip(names)
+	}
+	if len(n.queues) > 1 {
+		if b.Link, lettersLink = "queues?vhost="+url.QueryEscape(string(n.vhost)), "dead"; len(n.in) > 0 && n.in[0].from.kind == exchange {
+			b.Link = "exchanges/" + words.Path(n.in[0].from.native)
+		}
+	}
+	b.write("name", name)
+	b.write("figure", words.Plural(backlog, "message"))
+	if first.Rated {
+		b.write("note", "in "+words.Rate(in)+"/s · out "+words.Rate(out)+"/s")
+	} else {
+		b.write("note", "no rates yet")
+	}
+	if consumers > 0 || first.Polled {
+		programs := slices.Compact(slices.Sorted(slices.Values(d.programs[n])))
+		c := Box{Rect: Rect{b.right() + sideGap, b.Y, sideWidth, 38}, ID: "consumers-" + b.ID, Class: "consumers", Link: b.Link + "#consumers", Tip: tip(programs)}
+		if consumers > 0 {
+			c.write("figure", words.Plural(consumers, "consumer"))
+		} else {
+			c.write("figure", "polled")
+		}
+		if len(programs) > 0 {
+			c.write("label", strings.Join(programs, ", "))
+		}
+		beside = append(beside, c)
+	}
+	if letters > 0 && len(n.out) > 0 { // an arrow has the place of their box
+		b.mark(status.HasLetters)
+	} else if letters > 0 {
+		l := Box{Rect: Rect{b.right() + sideGap, b.Y + deadPort - 12, sideWidth, 24}, ID: "dead-" + b.ID, Class: dead, Link: lettersLink}
+		l.write("figure", words.Plural(letters, "dead letter"))
+		beside = append(beside, l)
+	}
+	return beside
+}
+
+// write adds a line, and centres all lines in the height of the box.
+func (b *Box) write(class, line string) {
+	b.Texts = append(b.Texts, text(class, line, b.X+padding, 0, b.W-2*padding))
+	step := min(lineHeight+2, (b.H-6)/len(b.Texts))
+	for i := range b.Texts {
+		b.Texts[i].Y = b.Y + (b.H-(len(b.Texts)-1)*step-lineHeight)/2 + i*step
+	}
+}
+
+// mark gives a box a badge on its top edge, unless it has one.
+func (b *Box) mark(s status.State) {
+	if w := widthOf(s.Text, labelCell) + padding; b.Badge == nil {
+		b.Class += " marked " + s.Class
+		b.Badge = &Text{Rect{b.right() - w - padding, b.Y - 9, w, lineHeight}, "badge", s.Text}
+	}
+}
+
+func (g *group) arrow(e *edge) Arrow {
+	from, to := e.from, e.to
+	a := Arrow{Class: e.kind, Tip: tip(e.keys)}
+	x, y := g.columns[from.column].right, from.Y+e.exit()
+	a.Path = fmt.Sprintf("M%d %d H%d", from.X+min(from.W, queueWidth), y, x)
+	// run bends to a point, and continues level to end. A bend to the same x is a turn.
+	run := func(nextX, nextY, end int) {
+		control := (x+nextX)/2 + last(x == nextX)*cmp.Compare(nextX, end)*turnWidth
+		a.Path += fmt.Sprintf(" C%d %d %d %d %d %d H%d", control, y, control, nextY, nextX, nextY, end)
+		x, y = end, nextY
+	}
+	for i, c := range e.via {
+		if e.back() {
+			c = e.via[len(e.via)-1-i]
+			run(g.columns[c.column].right, c.Y, g.columns[c.column].left)
+		} else {
+			run(g.columns[c.column].left, c.Y, g.columns[c.column].right)
+		}
+	}
+	left := g.columns[to.column].left
+	run(left, to.Y+e.port, to.X)
+	lines := e.label()
+	for i, line := range lines {
+		a.Texts = append(a.Texts, text("label", line, left+2, y-1-(len(lines)-i)*lineHeight, to.X-left-padding))
+	}
+	if e.kind == dead && e == from.out[0] { // folded queues can have several ways
+		q, x, y, why := from.queues[0], from.X+queueWidth+padding, from.Y+deadPort, "dead letters"
+		if from.expires() {
+			why = "dead or expired (" + duration.Format(q.Settings.TTL) + ")"
+		}
+		a.Texts = append(a.Texts, text("note", why, x, y-1-lineHeight, from.right()-x))
+		if r := q.Rules.DeadLetterRoute; r.Key != "" && to.kind == exchange {
+			a.Tip, a.Texts = visible.Lines(r.Key), append(a.Texts, text("label", "key "+r.Key, x, y+2, from.right()-x))
+		}
+	}
+	return a
+}
+
+// expires reports whether the messages of a queue become dead letters after a time.
+func (n *node) expires() bool {
+	return n.queues[0].Settings.TTL > 0 && n.queues[0].Settings.ExpiredDead
+}
+
+// label returns the lines above the end of an edge.
+func (e *edge) label() []string {
+	switch {
+	case e.stopped:
+		return []string{"(stopped)"}
+	case len(e.keys) > 1 && e.to.kind == folded:
+		return []string{words.Plural(len(e.keys), "key")}
+	}
+	return firstOf(e.keys, labelLinesMax)
+}
+
+// firstOf returns at most n lines, of which the last counts those that are left out.
+func firstOf(lines []string, n int) []string {
+	if len(lines) <= n {
+		return lines
+	}
+	return append(slices.Clip(lines[:n-1]), "and "+words.Count(len(lines)-n+1)+" more")
+}
+
+func tip(lines []string) string { return visible.Lines(strings.Join(firstOf(lines, listedMax), "\n")) }
+
+func widthOf(s string, cell float64) int {
+	return int(math.Ceil(float64(uniseg.StringWidth(visible.Line(s))) * cell))
+}
+
+// text returns a line that fits a width. A long one loses its middle, as in words.Name.
+func text(class, s string, x, y, width int) Text {
+	cell := labelCell
+	if class == "name" || class == "heading" {
+		cell = nameCell
+	}
+	s = visible.Line(s)
+	if all, fit := uniseg.StringWidth(s), int(float64(width)/cell); all > fit {
+		head, tail, at := "", "", 0
+		for g := uniseg.NewGraphemes(s); g.Next(); at += g.Width() {
+			if at+g.Width() <= fit/2 {
+				head += g.Str()
+			} else if all-at < fit-fit/2 {
+				tail += g.Str()
+			}
+		}
+		s = head + "…" + tail
+	}
+	return Text{Rect{x, y, width, lineHeight}, class, s}
+}
