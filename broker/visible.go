@@ -163,6 +163,7 @@ func (r rights) hideReasons(x *transport.ExplainReply) {
 		y := &x.Reasons[i]
 		hideBinding(r, y)
 		hideLetterKey(r, y)
+		hidePolicy(r, x.Queue, y)
 		if before, ok := namedAfter[y.Kind]; ok {
 			y.Text, y.Name = strings.Replace(y.Text, before+y.Name, before+r.shown(y.Name), 1), r.shown(y.Name)
 		}

@@ -40,6 +40,7 @@
 //	definitions.go, hollow.go                  copies of a state without messages; without queues
 //	view.go, browse.go, explain*.go, trace.go  what readers see
 //	counts.go, age.go, shardlimits.go          counters, the age of waiting messages, and the use of limits
+//	requeueloop.go                             whether messages keep returning without backoff
 //	offer.go                                   what a take would get, for watches
 //	forwarding.go                              which dead letters can be moved to their target
 //	letters.go                                 dead letters that leave through an exchange

@@ -21,6 +21,7 @@ const (
 	ExplainRate              = "rate"
 	ExplainScheduled         = "scheduled"
 	ExplainRetrying          = "retrying"
+	ExplainRequeueLoop       = "requeue_loop"  // messages keep returning without backoff; the text has three lines: the fact, advice and a command
 	ExplainSuccessors        = "successors"    // unique jobs that wait until the leased messages with their IDs are settled
 	ExplainUnreadable        = "unreadable"    // messages that no node can read from its disk
 	ExplainTooLarge          = "too_large"     // large messages that were assigned to a client that cannot read them

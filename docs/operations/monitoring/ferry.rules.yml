@@ -258,6 +258,13 @@ groups:
         annotations:
           summary: "{{ $value }} dead letters in {{ $labels.queue }}"
 
+      - alert: FerryRequeueLoop
+        expr: max by (job, group, queue) (ferry_queue_requeue_loop) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.queue }} has a requeue loop: `ferry explain {{ $labels.queue }}` prints the command that ends it"
+
       - alert: FerryBreakerOpen
         expr: max by (job, group, queue) (ferry_queue_breaker_open) == 1
         for: 1m

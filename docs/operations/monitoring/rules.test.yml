@@ -285,6 +285,20 @@ tests:
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
 
+  - name: a requeue loop that lasts through a failover, and a short one
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_requeue_loop{job="ferry",instance="n1",group="0",queue="pay"}', values: '1 1 stale'}
+      - {series: 'ferry_queue_requeue_loop{job="ferry",instance="n2",group="0",queue="pay"}', values: '_ _ 1 1 stale'}
+      - {series: 'ferry_queue_requeue_loop{job="ferry",instance="n2",group="0",queue="mail"}', values: '_ _ 1 1 stale'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: FerryRequeueLoop
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}
+            exp_annotations: {summary: "pay has a requeue loop: `ferry explain pay` prints the command that ends it"}
+      - {eval_time: 4m, alertname: FerryRequeueLoop, exp_alerts: []}
+
   - name: limits of ready messages
     interval: 1m
     input_series:

@@ -1,0 +1,73 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// loopLine begins the second and third line of the text of a requeue loop. Released clients take the last
+// line that is not indented as the summary of a text.
+const loopLine = "\n  "
+
+// loopReasons returns the requeue loop of a queue, if it has one, with the command that ends it.
+func loopReasons(sh *shard, queue string) []transport.ExplainReason {
+	now := time.Now().UnixMilli() // the clock of a follower's state stands still between entries
+	if route, _ := sh.route(); route == dispatch.Leads {
+		now = sh.group.Now().WallMillis
+	}
+	var (
+		loop     fsm.RequeueLoop
+		running  bool
+		options  api.QueueOptions
+		policies *access.Extras
+	)
+	sh.group.View(func(s fsm.View) {
+		id, _ := s.QueueID(queue)
+		loop, running = s.RequeueLoop(id, now)
+		options, _ = s.QueueOptions(queue)
+		if s.Version() >= command.VersionEnforcedPolicies {
+			policies = s.Access().Rules.Extras()
+		}
+	})
+	if !running {
+		return nil
+	}
+	advice, end := loopAdvice(loop.Remedy, queue, &options, policies) // matches patterns, which is too slow for a View
+	return []transport.ExplainReason{{
+		Kind: api.ExplainRequeueLoop, Name: loop.ID.Text(),
+		Text: fmt.Sprintf("messages are requeued in a loop: one was delivered %d times", loop.Deliveries) + loopLine + advice + loopLine + end.String(),
+	}}
+}
+
+func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *access.Extras) (string, *remedy.Command) {
+	switch r {
+	case fsm.LoopNeedsBackoff:
+		return "Consumers nack them or crash. Add backoff and a circuit breaker; messages beyond a failure limit become dead letters:",
+			policy.ProtectCommand(policies, queue, policy.LabelMap(o.Labels))
+	case fsm.LoopNeedsLimit:
+		limit := remedy.Ferry("queue update", queue).Flag("--failure-limit", "10")
+		if o.Rules.DropDeadLetters {
+			limit = limit.Flag("--drop-dead-letters=false")
+		}
+		return "They are retried at once, as with a visibility timeout of 0. A failure limit turns them into dead letters:", limit
+	}
+	return "No failure counts, as when a consumer closes its channel without a nack. Pause the queue, fix the consumer, and resume it:",
+		remedy.Ferry("queue pause", queue)
+}
+
+// hidePolicy replaces the command that sets an operator policy, unless the user may run it.
+func hidePolicy(r rights, queue string, y *transport.ExplainReason) {
+	if before, _, found := strings.Cut(y.Text, loopLine+"ferry policy "); found && y.Kind == api.ExplainRequeueLoop && !r.may(access.Admin, "") {
+		y.Text = before + loopLine + policy.ProtectCommand(nil, queue, nil).String()
+	}
+}

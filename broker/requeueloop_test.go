@@ -1,0 +1,120 @@
+package broker
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var endlessRetries = client.QueueSettings{FailureLimit: int(api.FailureLimitUnlimited), Retry: client.RetryPolicy{Kind: client.RetryImmediate}}
+
+// loop returns the text of the requeue loop of q, or "". The leader, a follower and the metric must agree.
+func (s *takeStage) loop() string {
+	s.t.Helper()
+	text := s.reasons("q")[api.ExplainRequeueLoop]
+	e, err := s.far.Explain(s.t.Context(), "q", client.Stale())
+	require.NoError(s.t, err)
+	require.Equal(s.t, text != "", len(e.Reasons) > 0 && e.Reasons[0].Kind == api.ExplainRequeueLoop)
+	require.Equal(s.t, oneIf(text != ""), gathered(s.t, s.a.QueueMetrics())["ferry_queue_requeue_loop q"])
+	return text
+}
+
+func TestRequeueLoopIsNamedWhileItRuns(t *testing.T) {
+	const backoff, limit, pause = "ferry queue update q --retry exponential --breaker", "ferry queue update q --failure-limit 10", "ferry queue pause q"
+	for name, c := range map[string]struct {
+		half    time.Duration // of a round
+		nack    client.NackOption
+		command string // "": it is no loop
+	}{
+		"nack":            {50 * time.Millisecond, client.WithError("x"), backoff},
+		"slow nack":       {10 * time.Second, client.WithError("x"), backoff},
+		"downstream":      {time.Second, client.WithReason(client.ReasonDownstream), backoff},
+		"tiny delay":      {time.Second, client.WithDelay(time.Millisecond), limit},
+		"closed channel":  {time.Second, client.WithReason(client.ReasonShutdown), pause},
+		"backoff":         {time.Second, client.WithDelay(time.Second / 2), ""},
+		"never started":   {time.Second, client.WithReason(client.ReasonUnstarted), ""},
+		"hourly restarts": {30 * time.Minute, client.WithReason(client.ReasonShutdown), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newTakeStage(t, endlessRetries, "poison")
+				check := func(round int) {
+					time.Sleep(c.half)
+					if text := s.loop(); c.command == "" || round < 10 {
+						require.Empty(t, text)
+					} else if round > 20 {
+						require.Contains(t, text, loopLine+c.command)
+					}
+				}
+				for round := range 30 {
+					held := s.take(s.far, client.TakeOptions{Lease: time.Hour}, "poison")
+					check(round)
+					require.NoError(t, s.settle(s.far, held[0].Handle.Nack(c.nack)))
+					check(round)
+				}
+				time.Sleep(5*time.Second + 4*c.half)
+				require.Empty(t, s.loop(), "it has ended")
+			})
+		})
+	}
+}
+
+func TestOnlyTheAckOfTheLoopingMessageEndsItsLoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTakeStage(t, endlessRetries, "poison", "healthy", "next")
+		for range 12 {
+			require.NoError(t, s.settle(s.far, s.take(s.far, client.TakeOptions{}, "poison")[0].Handle.Nack()))
+			time.Sleep(time.Second)
+		}
+		held := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "healthy")
+		require.NoError(t, s.settle(s.far, held[1].Handle.Ack()))
+		require.Contains(t, s.loop(), "delivered 12 times")
+		require.NoError(t, s.settle(s.far, held[0].Handle.Ack()))
+		require.Empty(t, s.loop())
+	})
+}
+
+func TestExpiredLeasesAreALoopOnlyIfTheyHaveNoLength(t *testing.T) {
+	for _, lease := range []time.Duration{client.ZeroLease, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTakeStage(t, endlessRetries, "a")
+			for range 12 {
+				s.take(s.far, client.TakeOptions{Lease: lease}, "a")
+				time.Sleep(2 * time.Second)
+			}
+			require.Equal(t, lease == client.ZeroLease, s.loop() != "")
+		})
+	}
+}
+
+func TestMessagesPrefetchedBesideARetryAreNoLoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTakeStage(t, endlessRetries, "a", "b", "c")
+		back := client.WithReason(client.ReasonShutdown)
+		for range 20 { // in the order of a lost AMQP connection
+			held := s.take(s.far, client.TakeOptions{Max: 3}, "a", "b", "c")
+			_, err := s.far.Settle(t.Context(), held[2].Handle.Nack(back), held[0].Handle.Nack(client.WithDelay(time.Second/2)), held[1].Handle.Nack(back))
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+			require.Empty(t, s.loop())
+		}
+	})
+}
+
+func TestOnlyAnAdministratorIsToldToEndALoopByPolicy(t *testing.T) {
+	rules, err := access.Compile(1, access.Document{Users: []access.User{userWith("look:q")}}.Encode())
+	require.NoError(t, err)
+	const before, set = "loop" + loopLine + "advice" + loopLine, "ferry policy set secret"
+	for user, want := range map[string]string{access.AdminUser: set, userWith("look:q").Name: "ferry queue update q --retry exponential --breaker"} {
+		x := transport.ExplainReply{Queue: "q", Reasons: []transport.ExplainReason{{Kind: api.ExplainRequeueLoop, Text: before + set}}}
+		newRights(rules, user).hideReasons(&x)
+		require.Equal(t, before+want, x.Reasons[0].Text)
+	}
+}

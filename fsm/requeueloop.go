@@ -1,0 +1,105 @@
+package fsm
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// A queue has a requeue loop while messages keep returning to it without backoff, each for at least the
+// loopReturns-th time. This file has the only rule for that: explanations, metrics and the console use it.
+//
+// The counters of a queue cannot tell a loop from many retries with backoff, and a message has no history of
+// returns without a failure. So each replica notes the returns as it applies them. Like the trace, these notes
+// are in no snapshot and must never decide the outcome of an entry.
+
+const (
+	loopReturns       = 10
+	loopBackoffMillis = 10     // a shorter delay is no backoff
+	loopStepMillis    = 1000   // returns within this time count as one step; a loop has at least two
+	loopQuietMillis   = 3000   // a loop has ended after this time and two of its pauses without a return
+	loopPauseMillis   = 60_000 // the longest pause within a loop
+)
+
+// LoopRemedy is what would end a requeue loop.
+type LoopRemedy uint8
+
+const (
+	LoopNeedsBackoff LoopRemedy = iota // the messages fail, and the queue has no backoff
+	LoopNeedsLimit                     // they fail, and backoff would not delay them
+	LoopNeedsPause                     // no failure counts, so no retry setting applies
+)
+
+// RequeueLoop describes the last return of a message in a requeue loop.
+type RequeueLoop struct {
+	ID         api.MessageID
+	Deliveries uint32
+	Remedy     LoopRemedy
+}
+
+type requeueLoop struct {
+	RequeueLoop
+	stepAt int64 // wall clock of the last step
+	pause  int64 // the longest recent time between two steps; 0: there was only one
+}
+
+func (s *view) RequeueLoop(queueID uint64, wallMillis int64) (_ RequeueLoop, running bool) {
+	q, ok := s.queues.Get(queueID)
+	if !ok || q.loop == nil || q.loop.pause == 0 || q.paused || q.messageCount() == 0 {
+		return RequeueLoop{}, false
+	}
+	return q.loop.RequeueLoop, wallMillis-q.loop.stepAt <= min(loopQuietMillis+2*q.loop.pause, loopPauseMillis)
+}
+
+// noteLoop notes that the message of a lease returns after a delay, if that is a part of a loop.
+func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending, delay int64) {
+	if delay >= loopBackoffMillis || e.loopCount(c, l, m) < loopReturns {
+		return
+	}
+	now := s.clock.WallMillis
+	if q.loop == nil || now < q.loop.stepAt || now-q.loop.stepAt > loopPauseMillis {
+		q.loop = &requeueLoop{stepAt: now}
+	}
+	if pause := now - q.loop.stepAt; pause >= loopStepMillis {
+		q.loop.stepAt, q.loop.pause = now, max(pause, q.loop.pause*3/4)
+	}
+	remedy := LoopNeedsPause
+	switch {
+	case q.deadLetter == 0: // a dead-letter queue has no settings of its own
+	case (e.failed || e.downstream) && delay == 0 && c.taker.Door != unorderedDoor:
+		remedy = LoopNeedsBackoff
+	case e.failed:
+		remedy = LoopNeedsLimit
+	}
+	q.loop.RequeueLoop = RequeueLoop{api.MessageID{Group: s.group, Index: m.index, Position: m.position}, m.attempts, remedy}
+}
+
+// noteSettled notes that a consumer has acked or failed a message. The ack of a looping message ends its loop.
+func (s *state) noteSettled(q *queue, c *consumer, m *message, e *ending) {
+	if e.outcome != toReady || e.failed || e.downstream {
+		c.settledAt = s.tokens
+	}
+	if q.loop != nil && e.outcome == toDone && m.id() == (messageID{q.loop.ID.Index, q.loop.ID.Position}) {
+		q.loop = nil
+	}
+}
+
+// loopCount returns how often a message has returned in the way of this ending: with a failure, or without one.
+// It returns 0 if the ending is no sign of a loop.
+func (e *ending) loopCount(c *consumer, l *lease, m *message) uint32 {
+	var failed uint32
+	if m.more != nil {
+		failed = min(m.attempts, m.more.forgotten+uint32(len(m.more.history)))
+	}
+	switch {
+	case e.cause == api.CauseExpired && l.millis > 0: // the lease was its backoff, as in SQS
+		return 0
+	case e.failed || e.downstream:
+		return failed
+	case !e.lost || c.taker.Door == peekingDoor || l.token <= c.settledAt: // the consumer has not worked on it
+		return 0
+	}
+	if oldest, _, holds := c.held.Min(); holds && oldest < uint64(l.number) { // it was only prefetched
+		return 0
+	}
+	return m.attempts - failed
+}
+
+// peekingDoor shows messages by taking and returning them.
+const peekingDoor = "management"
