@@ -131,7 +131,7 @@ func (s *sample) queue(name string) *status.Queue {
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
 	if was := s.queue(q.Name); was != nil && was.Incarnation == q.Incarnation {
-		q.In, q.Out, q.Rated, q.Stuck, q.HeldUp = was.In, was.Out, was.Rated, was.Stuck, was.HeldUp
+		q.In, q.Out, q.Rated, q.Stuck, q.HeldUp, q.Looping = was.In, was.Out, was.Rated, was.Stuck, was.HeldUp, was.Looping
 	}
 	return q
 }

@@ -51,17 +51,19 @@ func (s *Sample) title(name string) string {
 // Finder finds the problems in one sample after another. The zero value is ready, for one goroutine.
 type Finder struct {
 	losses               map[string]losses // of the queues that have lost messages lately
+	redeliveries         redeliveries
 	consumers, schedules probe
 }
 
 // Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
-// It sets Stuck and HeldUp in the queues of the sample.
+// It sets Stuck, Looping and HeldUp in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
+	f.redeliveries = f.redeliveries.next(s)
 	stuck := markStuck(s, f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) }))
 	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck, unaskedDrops(s),
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
-		standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
+		requeueLoops(ctx, conn, s, f.redeliveries), standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0
 	for _, q := range s.Queues {
 		if q.Letters() > 0 {

@@ -52,7 +52,7 @@ const noLook = "Ask a user with the right look on this queue, who sees more."
 func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
 	var standing []*status.Queue
 	for i, q := range s.Queues {
-		if stands(q) {
+		if stands(q) && !q.Looping {
 			standing = append(standing, &s.Queues[i])
 		}
 	}
@@ -67,7 +67,7 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 		case i >= askMax || q.Stuck:
 			all = append(all, unexplained(*q, true)...)
 		default:
-			found := explained(ctx, conn, *q)
+			found := explained(ctx, conn, q)
 			q.HeldUp = len(found) > 0 && len(causesInCounts(*q)) == 0
 			all = append(all, found...)
 		}
@@ -101,23 +101,26 @@ func standstill(q status.Queue, c cause, detail string) Finding {
 }
 
 // explained returns the first reason of the cluster that needs an operator.
-func explained(ctx context.Context, conn *client.Conn, q status.Queue) []Finding {
+func explained(ctx context.Context, conn *client.Conn, q *status.Queue) []Finding {
 	e, err := conn.Explain(ctx, q.Name, client.Stale())
 	switch {
 	case errors.Is(err, client.ErrNotFound):
 		return nil
 	case err != nil:
-		return unexplained(q, !errors.Is(err, client.ErrDenied))
+		return unexplained(*q, !errors.Is(err, client.ErrDenied))
 	}
 	at := slices.IndexFunc(e.Reasons, func(r client.Reasoned) bool { return !slices.Contains(harmless, r.Kind) })
 	if at < 0 {
 		return nil
 	}
 	r, c := e.Reasons[at], otherCause
+	if r.Kind == api.ExplainRequeueLoop { // more than askMax queues redeliver
+		return []Finding{requeueLoop(q, r)}
+	}
 	if i := slices.IndexFunc(causes, func(c cause) bool { return c.reason == r.Kind }); i >= 0 {
 		c = causes[i]
 	}
-	f := standstill(q, c, visible.Lines(r.Text))
+	f := standstill(*q, c, visible.Lines(r.Text))
 	if r.Kind == api.ExplainGroupsParked && remedy.Fits(r.Name) {
 		f.Command = remedy.Ferry("group resume", q.Name, r.Name)
 	}

@@ -35,6 +35,7 @@ var (
 	NoConsumer   = State{"no consumer", Blocked}
 	HasLetters   = State{"dead letters", Blocked}
 	Stuck        = State{"consumer stuck", Blocked}
+	Looping      = State{"requeue loop", Blocked}
 	HeldUp       = State{"held up", Notice}
 	Stopped      = State{"stopped", Urgent}
 	Empty        = State{"empty", ""}
@@ -48,6 +49,7 @@ type Queue struct {
 	Rated   bool          // In and Out are known, which takes two samples
 	Age     time.Duration // of the oldest ready message; 0 if there is none
 	Stuck   bool          // a consumer has held one of its messages for long
+	Looping bool          // its messages keep returning without backoff
 	HeldUp  bool          // it delivers nothing, for a reason that its counts do not show
 }
 
@@ -103,6 +105,8 @@ func (q Queue) State() State {
 		return BreakerOpen
 	case q.Breaker.State == client.BreakerHalfOpen:
 		return BreakerTests
+	case q.Looping:
+		return Looping
 	case q.GroupsParked > 0:
 		return GroupsParked
 	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled:
