@@ -118,3 +118,18 @@ func TestOnlyAnAdministratorIsToldToEndALoopByPolicy(t *testing.T) {
 		require.Equal(t, before+want, x.Reasons[0].Text)
 	}
 }
+
+func TestLoopOfAClosedChannelNeedsAPauseAlthoughPrefetchedMessagesFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTakeStage(t, endlessRetries, "poison", "prefetched")
+		for round := range 15 {
+			held := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "prefetched")
+			require.NoError(t, s.settle(s.far, held[1].Handle.Nack()))
+			if round > 10 {
+				require.Contains(t, s.loop(), "ferry queue pause q")
+			}
+			require.NoError(t, s.settle(s.far, held[0].Handle.Nack(client.WithReason(client.ReasonShutdown))))
+			time.Sleep(time.Second)
+		}
+	})
+}

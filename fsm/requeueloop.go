@@ -37,6 +37,13 @@ type requeueLoop struct {
 	RequeueLoop
 	stepAt int64 // wall clock of the last step
 	pause  int64 // the longest recent time between two steps; 0: there was only one
+
+	uncountedAt int64 // wall clock of the last return that needs LoopNeedsPause
+}
+
+// recent reports whether a return at one time still counts at another.
+func (p *requeueLoop) recent(at, now int64) bool {
+	return now-at <= min(loopQuietMillis+2*p.pause, loopPauseMillis)
 }
 
 func (s *view) RequeueLoop(queueID uint64, wallMillis int64) (_ RequeueLoop, running bool) {
@@ -44,7 +51,7 @@ func (s *view) RequeueLoop(queueID uint64, wallMillis int64) (_ RequeueLoop, run
 	if !ok || q.loop == nil || q.loop.pause == 0 || q.paused || q.messageCount() == 0 {
 		return RequeueLoop{}, false
 	}
-	return q.loop.RequeueLoop, wallMillis-q.loop.stepAt <= min(loopQuietMillis+2*q.loop.pause, loopPauseMillis)
+	return q.loop.RequeueLoop, q.loop.recent(q.loop.stepAt, wallMillis)
 }
 
 // noteLoop notes that the message of a lease returns after a delay, if that is a part of a loop.
@@ -67,15 +74,20 @@ func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending,
 	case e.failed:
 		remedy = LoopNeedsLimit
 	}
+	if remedy == LoopNeedsPause {
+		q.loop.uncountedAt = now
+	} else if q.loop.recent(q.loop.uncountedAt, now) {
+		return // pika rejects its prefetched messages before it closes a channel: a failure limit would hit only these
+	}
 	q.loop.RequeueLoop = RequeueLoop{api.MessageID{Group: s.group, Index: m.index, Position: m.position}, m.attempts, remedy}
 }
 
 // noteSettled notes that a consumer has acked or failed a message. The ack of a looping message ends its loop.
-func (s *state) noteSettled(q *queue, c *consumer, m *message, e *ending) {
-	if e.outcome != toReady || e.failed || e.downstream {
+func (s *state) noteSettled(q *queue, c *consumer, l *lease, e *ending) {
+	if e.outcome != toReady || (e.failed || e.downstream) && !c.holdsOlder(l) {
 		c.settledAt = s.tokens
 	}
-	if q.loop != nil && e.outcome == toDone && m.id() == (messageID{q.loop.ID.Index, q.loop.ID.Position}) {
+	if q.loop != nil && e.outcome == toDone && l.id() == (messageID{q.loop.ID.Index, q.loop.ID.Position}) {
 		q.loop = nil
 	}
 }
@@ -92,13 +104,16 @@ func (e *ending) loopCount(c *consumer, l *lease, m *message) uint32 {
 		return 0
 	case e.failed || e.downstream:
 		return failed
-	case !e.lost || c.taker.Door == peekingDoor || l.token <= c.settledAt: // the consumer has not worked on it
-		return 0
-	}
-	if oldest, _, holds := c.held.Min(); holds && oldest < uint64(l.number) { // it was only prefetched
+	case !e.lost || c.taker.Door == peekingDoor || l.token <= c.settledAt || c.holdsOlder(l): // the consumer has not worked on it
 		return 0
 	}
 	return m.attempts - failed
+}
+
+// holdsOlder reports whether a consumer still holds a message that it got before a lease.
+func (c *consumer) holdsOlder(l *lease) bool {
+	oldest, _, holds := c.held.Min()
+	return holds && oldest < uint64(l.number)
 }
 
 // peekingDoor shows messages by taking and returning them.

@@ -263,7 +263,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.queue }} has a requeue loop: `ferry explain {{ $labels.queue }}` prints the command that ends it"
+          summary: "{{ $labels.queue }} has a requeue loop: `ferry explain` prints the command that ends it"
 
       - alert: FerryBreakerOpen
         expr: max by (job, group, queue) (ferry_queue_breaker_open) == 1

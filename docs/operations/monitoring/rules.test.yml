@@ -296,7 +296,7 @@ tests:
         alertname: FerryRequeueLoop
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}
-            exp_annotations: {summary: "pay has a requeue loop: `ferry explain pay` prints the command that ends it"}
+            exp_annotations: {summary: "pay has a requeue loop: `ferry explain` prints the command that ends it"}
       - {eval_time: 4m, alertname: FerryRequeueLoop, exp_alerts: []}
 
   - name: limits of ready messages
