@@ -66,6 +66,8 @@ func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
 	switch q.Kind {
 	case transport.QueryAccess:
 		return AuditEvent{Op: "access show"}, false
+	case transport.QueryTimeline:
+		return AuditEvent{Op: "message search"}, searchesSenderID(q)
 	case transport.QueryBrowse:
 		queue, contents := browseTarget(q)
 		if contents {

@@ -178,7 +178,7 @@ func (c *comparer) withMain(ctx context.Context) error {
 
 // withholdsContents reports whether a query would reveal contents of messages after contentsLease.
 func (c *comparer) withholdsContents(q *transport.Query, shards []*shard) bool {
-	contents := isScheduleQuery(q.Kind)
+	contents := isScheduleQuery(q.Kind) || searchesSenderID(q)
 	if q.Kind == transport.QueryBrowse {
 		_, contents = browseTarget(q)
 	}

@@ -173,7 +173,7 @@ func (c *conn) replyBytes(q *transport.Query) int {
 	switch {
 	case browsesLarge(q):
 		return largeReplyBytes
-	case q.Kind == transport.QueryBrowse:
+	case q.Kind == transport.QueryBrowse, q.Kind == transport.QueryTimeline:
 		return 2 * c.b.o.smallMax() // loaded and encoded
 	case queryScopes[q.Kind] == ofAll, q.Limit > pageDefault:
 		return budget.SmallBytes

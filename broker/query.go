@@ -204,6 +204,7 @@ type queries struct {
 	rules    *nodeRules
 	comparer *comparer
 	conns    *connSet
+	former   formerClients
 	linked   func() []string // returns the nodes whose links are up
 }
 
@@ -232,7 +233,7 @@ const (
 
 var queryScopes = map[string]scope{
 	transport.QueryCluster: ofNode, transport.QueryNodes: ofNode, transport.QueryShards: ofNode, transport.QueryIdentity: ofNode,
-	transport.QueryExtras: ofNode, transport.QueryAccess: ofMain, transport.QueryTrace: ofGroup,
+	transport.QueryExtras: ofNode, transport.QueryAccess: ofMain, transport.QueryTrace: ofGroup, transport.QueryTimeline: ofAll,
 	transport.QueryQueue: ofName, transport.QueryTopic: ofName, transport.QuerySubscriptions: ofName,
 	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName, transport.QueryLabels: ofName,
 	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,
@@ -249,7 +250,7 @@ func nameOf(q *transport.Query) string {
 	case transport.QueryBrowse:
 		queue, _ := browseTarget(q)
 		return queue
-	case transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
+	case transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QueryTimeline:
 		return ""
 	}
 	return q.Name
@@ -262,8 +263,8 @@ func (qs *queries) route(q transport.Query) routedQuery {
 	switch scope := queryScopes[q.Kind]; {
 	case q.Kind == transport.QueryShards, x.layout.Exists() && (scope == ofNode || scope == 0):
 		return x
-	case scope == ofNode, scope == ofMain:
-	case scope == ofGroup, !x.layout.Exists():
+	case scope == ofNode, scope == ofMain, !x.layout.Exists() && searchesSenderID(&q):
+	case scope == ofGroup, !x.layout.Exists(), q.Kind == transport.QueryTimeline && !searchesSenderID(&q):
 		group = q.Group
 	case scope == ofAll, scope == ofEither && q.Name == "":
 		x.shards = qs.shards.of(x.layout)
@@ -277,7 +278,7 @@ func (qs *queries) route(q transport.Query) routedQuery {
 	sh, err := qs.shards.find(group)
 	if x.unknown = err; err == nil {
 		x.shards = []*shard{sh}
-	} else if q.Kind == transport.QueryTrace && x.layout.Exists() && !x.layout.Deleted(group) {
+	} else if (q.Kind == transport.QueryTrace || q.Kind == transport.QueryTimeline) && x.layout.Exists() && !x.layout.Deleted(group) {
 		x.unknown = transport.Errorf(api.CodeNotFound, "node %s knows no shard number %d", qs.o.Node, group)
 	}
 	return x
@@ -550,9 +551,9 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 	case transport.QueryAccess:
 		return readAccess(qs.rules), nil
 	case transport.QueryBrowse:
-		return readBrowse(ctx, qs.o, g, q)
-	case transport.QueryTrace:
-		return readTrace(qs.o, g, q)
+		return readBrowse(ctx, qs.o, sh, g, q)
+	case transport.QueryTrace, transport.QueryTimeline:
+		return qs.readTrace(g, q)
 	case transport.QueryDrops:
 		return readDrops(g, q)
 	}

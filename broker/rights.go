@@ -198,7 +198,7 @@ func (r rights) checkQuery(q *transport.Query) string {
 			return r.need(queue, access.Look, access.Consume)
 		}
 		return r.need(queue, access.Look)
-	case transport.QueryTrace:
+	case transport.QueryTrace, transport.QueryTimeline:
 		if r.rules.MaySome(r.user.Name, access.Look) {
 			return ""
 		}
@@ -230,13 +230,13 @@ func (r rights) checkControl(m *transport.Control) string {
 }
 
 // browseTarget returns the queue of a browse, and whether it reveals contents of messages. A search
-// for a header or a deduplication ID does.
+// for a header, a sender's ID or a deduplication ID does.
 func browseTarget(q *transport.Query) (queue string, contents bool) {
 	var m transport.BrowseQuery
 	if m.Decode(q.Body) != nil {
 		return "", false
 	}
-	return m.Queue, m.Bodies || m.HeaderKey != "" || m.DedupID != ""
+	return m.Queue, m.Bodies || m.HeaderKey != "" || m.DedupID != "" || m.SenderID != ""
 }
 
 // currentRights returns the rights for a query or control, which the state machine does not guard

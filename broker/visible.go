@@ -44,6 +44,9 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	if q.Kind == transport.QueryBound {
 		return boundFor(ctx, qs, r, q)
 	}
+	if q.Kind == transport.QueryTimeline {
+		return qs.timeline(ctx, r, q)
+	}
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)
 	}
@@ -218,18 +221,6 @@ func (r rights) visibleDeath(d *api.Death) *api.Death {
 func (c *conn) hideHistory(d *transport.Delivery) {
 	if d.Death != nil {
 		d.Death = newRights(c.b.rules.applied.Load().Rules, c.principal.User).visibleDeath(d.Death)
-	}
-}
-
-func (r rights) hideEvents(x *transport.TraceReply) {
-	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.may(access.Look, e.Queue) })
-	for i := range x.Events {
-		switch e := &x.Events[i]; e.Kind {
-		case api.TraceMoved:
-			e.Detail = r.shown(e.Detail)
-		case api.TracePublished:
-			e.Detail = hideExchange(r, e.Detail)
-		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"iter"
 	"slices"
@@ -50,6 +51,9 @@ type Filter struct {
 	DedupID string
 	// DiedIn is the queue in which a dead letter died. The client checks it, too.
 	DiedIn string
+	// SenderID is an ID that the sender knows, as for Conn.Timeline. The node reads all messages of the queue.
+	// It needs the right consume and machine version 5.
+	SenderID string
 }
 
 // MessageRef identifies a message in a queue. ID, as in a Receipt, is sufficient. If Place
@@ -98,6 +102,11 @@ type BrowsedMessage struct {
 	Err     error
 }
 
+// BodyContains reports whether the body has a text, or the text is "". Only BrowseMessages returns bodies.
+func (m *BrowsedMessage) BodyContains(text string) bool {
+	return text == "" || m.Message != nil && bytes.Contains(m.Message.Body, []byte(text))
+}
+
 const (
 	browsePage = 1000
 	// browseBodies is the page size for BrowseMessages. A reply must fit into a frame, so
@@ -120,6 +129,9 @@ func (c *Conn) BrowseMessages(ctx context.Context, queue string, f Filter, opts 
 func (c *Conn) browse(ctx context.Context, queue string, f Filter, bodies bool, opts []ReadOption) iter.Seq2[BrowsedMessage, error] {
 	return func(yield func(BrowsedMessage, error) bool) {
 		q, err := f.wire(queue, bodies)
+		if err == nil && f.SenderID != "" {
+			err = c.requireVersion(ctx, versionSenderIDs, "browse", queue)
+		}
 		if err == nil && f.DedupID != "" {
 			err = c.requireVersion(ctx, versionJobKeys, "browse", queue)
 		}
@@ -218,7 +230,12 @@ func (f *Filter) wire(queue string, bodies bool) (transport.BrowseQuery, error) 
 		Queue: queue, After: f.After, Limit: browsePage, Index: f.ID.Index, Position: f.ID.Position,
 		HeaderKey: f.Header, HeaderValue: f.HeaderValue, GroupKey: f.Group, Tenant: f.Tenant,
 		OlderThanMs: uint64(roundUp(f.OlderThan)), YoungerThanMs: uint64(roundUp(f.YoungerThan)),
-		Bodies: bodies, DedupID: f.DedupID,
+		Bodies: bodies, DedupID: f.DedupID, SenderID: f.SenderID,
+	}
+	if f.SenderID != "" {
+		if err := checkSenderID("browse", f.SenderID); err != nil {
+			return q, err
+		}
 	}
 	if bodies {
 		q.Limit = browseBodies

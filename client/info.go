@@ -323,51 +323,6 @@ func (c *Conn) Explain(ctx context.Context, queue string, opts ...ReadOption) (E
 	return e, nil
 }
 
-// Trace is the history of a message, as far back as the node that answered has a record.
-type Trace struct {
-	ID     MessageID
-	Events []TraceEvent // oldest first
-	// FromIndex is the log entry with which the record begins. From is its time, or zero if
-	// the record is complete.
-	FromIndex uint64
-	From      time.Time
-}
-
-// TraceEvent is an event in the history of a message.
-type TraceEvent struct {
-	Index    uint64 // of the log entry
-	At       time.Time
-	Queue    string
-	Kind     string // one of the Trace constants of package transport/api, for example "delivered"; later versions may add others
-	Token    uint64
-	Session  [16]byte // session of the consumer or, if Consumer is 0, of the client that caused the event; zero if there was none
-	Consumer uint32
-	Node     string // the node that the session was attached to
-	Detail   string
-	Taker    Taker // of an event of a taken lease
-}
-
-// Trace returns the history of a message. It also works for messages that were deleted
-// recently.
-func (c *Conn) Trace(ctx context.Context, id MessageID, opts ...ReadOption) (Trace, error) {
-	var reply transport.TraceReply
-	body := transport.TraceQuery{Index: id.Index, Position: id.Position}
-	err := c.query(ctx, "trace", transport.Query{
-		Kind: transport.QueryTrace, Name: id.String(), Group: id.Group, Body: body.AppendTo(nil),
-	}, &reply, opts)
-	if err != nil {
-		return Trace{}, err
-	}
-	t := Trace{ID: id, FromIndex: reply.FromIndex, From: timeOf(reply.FromMs)}
-	for _, e := range reply.Events {
-		t.Events = append(t.Events, TraceEvent{
-			Index: e.Index, At: timeOf(e.WallMs), Queue: e.Queue, Kind: e.Kind, Token: e.Token,
-			Session: e.Session, Consumer: e.Consumer, Node: e.Node, Detail: e.Detail, Taker: Taker(e.Taker),
-		})
-	}
-	return t, nil
-}
-
 // TenantInfo describes a tenant of a fair queue.
 type TenantInfo struct {
 	Name   string // "" for the messages without a tenant

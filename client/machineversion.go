@@ -29,6 +29,9 @@ const versionLarge = 4
 // versionBound is the first machine version with the query "bound".
 const versionBound = 5
 
+// versionSenderIDs is the machine version from which every node knows Filter.SenderID.
+const versionSenderIDs = 5
+
 // versionHash is the first machine version with ExchangeConsistentHash.
 const versionHash = 5
 

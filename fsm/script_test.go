@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,7 +69,7 @@ func runScript(t *testing.T, file string) {
 
 func newScript(t *testing.T) *script {
 	r := &script{t: t, s: newState(7), replica: newState(7), numbers: map[string]uint64{}}
-	r.s.SetTrace(func(e TraceEvent) { r.traced = append(r.traced, e) })
+	r.s.SetTrace(func(e TraceEvent) { r.traced = append(r.traced, keepEvent(e)) })
 	return r
 }
 
@@ -171,7 +172,7 @@ func (r *script) apply(commands []byte, names []string) {
 	index, before := r.s.Index()+1, len(r.traced)
 	var traced []TraceEvent
 	if index%2 == 0 { // tracing must not change the state, so only some entries are traced
-		r.replica.SetTrace(func(e TraceEvent) { traced = append(traced, e) })
+		r.replica.SetTrace(func(e TraceEvent) { traced = append(traced, keepEvent(e)) })
 	}
 	a, err := r.s.Apply(index, entry)
 	r.must(err)
@@ -182,7 +183,7 @@ func (r *script) apply(commands []byte, names []string) {
 	if r.s.Digest() != r.replica.Digest() || r.s.Hash() != r.replica.Hash() {
 		r.t.Fatalf("entry %d: the replica differs", index)
 	}
-	if index%2 == 0 && !slices.Equal(traced, r.traced[before:]) {
+	if index%2 == 0 && !slices.EqualFunc(traced, r.traced[before:], func(a, b TraceEvent) bool { return reflect.DeepEqual(a, b) }) {
 		r.t.Fatalf("entry %d: the replica traced %+v, want %+v", index, traced, r.traced[before:])
 	}
 	for i := range a.Results {
@@ -368,6 +369,14 @@ func (r *script) look(f []string) {
 	default:
 		r.t.Fatalf("unknown look %q", f)
 	}
+}
+
+// keepEvent returns a copy of an event that stays valid.
+func keepEvent(e TraceEvent) TraceEvent {
+	if e.New != nil {
+		e.New = new(*e.New)
+	}
+	return e
 }
 
 // lookTrace prints the trace of a message, which is index-position.

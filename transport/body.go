@@ -296,7 +296,7 @@ type Query struct {
 
 	// Added later:
 
-	Body    []byte // BrowseQuery, TraceQuery, or empty
+	Body    []byte // BrowseQuery, TraceQuery, TimelineQuery, or empty
 	Partial bool   // a list of queues or topics may lack the shards that do not answer
 
 	WithQueue bool // for "labels": set LabelList.Queue
@@ -313,6 +313,7 @@ const (
 	QueryBrowse        = "browse"        // BrowseReply
 	QueryExplain       = "explain"       // ExplainReply: for the queue Name
 	QueryTrace         = "trace"         // TraceReply
+	QueryTimeline      = "timeline"      // TraceReply
 	QueryConsumers     = "consumers"     // ConsumerList: consumers of the queue Name, or of all queues; After is the last ID in decimal
 	QueryConnections   = "connections"   // ConnectionList: clients of all nodes, or only those of the user Name; After is the last one's node, a slash and its number
 	QueryCluster       = "cluster"       // ClusterInfo

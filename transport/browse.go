@@ -25,6 +25,7 @@ type BrowseQuery struct {
 	Envelopes bool       // like Hello.Envelopes, which the answering node may not know
 	DedupID   string     // only messages with this deduplication ID; every node knows it from machine version 4 on
 	Large     bool       // with Bodies: return the records of large messages, too; it waits for memory, so ask without it first
+	SenderID  string     // only messages with this among their record.SenderIDs; from machine version 5 on
 }
 
 // BrowseID is the ID of a message in the queried group.
@@ -102,12 +103,34 @@ type TraceQuery struct {
 	Position uint32 `body:"required"`
 }
 
-// TraceReply is the reply to the query "trace": the events of a message that the
+// TimelineQuery is the body of the query "timeline". It finds the message with an ID, and those with a
+// sender's ID. It begins like a TraceQuery.
+type TimelineQuery struct {
+	Index    uint64 // with Position and Group, the ID of a message; 0: none
+	Position uint32 `body:"required"`
+	Group    uint32
+	SenderID string // one of record.SenderIDs; "": none
+
+	// The node of the client sets these for the nodes that it asks:
+	User  string
+	Users uint64 // the oldest revision of the users that may decide what User sees
+}
+
+// NoTimelines follows the name of a node that does not know the query "timeline".
+const NoTimelines = "runs an older build, which traces only single message IDs like 0-17-3: upgrade it"
+
+// TraceReply is the reply to the queries "trace" and "timeline": the events that the
 // answering node still remembers.
 type TraceReply struct {
 	Events    []TraceEvent // oldest first
 	FromIndex uint64       // first log entry since which all events are remembered
 	FromMs    int64        `body:"required"` // wall clock of that entry, Unix milliseconds; 0 if no events were dropped yet
+
+	// Added later, for "timeline":
+
+	More    bool     // older messages match, too
+	Cut     bool     // events in the middle are left out
+	Missing []string // which shards were not searched and why, in words
 }
 
 // TraceEvent is one event of a message.
@@ -124,5 +147,10 @@ type TraceEvent struct {
 
 	// Added later:
 
-	Taker api.Taker // of a taken lease; Session is then that of the operation
+	Taker   api.Taker // of a taken lease; Session is then that of the operation
+	Group   uint32    // with Message, the ID that the message had then
+	Message BrowseID
+	Repeats uint64 // equal events after this one that are left out
+	Client  string // name of the session's connection; only in a timeline, like Addr
+	Addr    string
 }

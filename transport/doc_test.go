@@ -145,7 +145,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	}
 	for _, s := range []any{
 		OpHeader{}, GroupInfo{}, NodeInfo{}, Result{}, Delivery{}, Closed{}, Answer{}, ClusterInfo{}, GroupStatus{}, MemberInfo{},
-		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
+		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TimelineQuery{}, TraceReply{}, TraceEvent{},
 		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{}, Identity{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		ShardList{}, ShardInfo{}, ReplicaWait{}, PlacedNode{}, ShardChange{}, ReplicaChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},

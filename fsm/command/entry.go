@@ -41,6 +41,8 @@ const (
 	VersionLarge Version = 4
 	// VersionBound is the first version in which every node answers the query "bound".
 	VersionBound Version = 5
+	// VersionSenderIDs is the first version in which every node knows BrowseQuery.SenderID, and its right.
+	VersionSenderIDs Version = 5
 )
 
 // The rules that differ between versions follow, a method for each, so that the place

@@ -13,12 +13,12 @@ import (
 type traced struct{ state, replica []fsm.TraceEvent }
 
 func (h *history) trace() {
-	h.state.SetTrace(func(e fsm.TraceEvent) { h.traced.state = append(h.traced.state, e) })
+	h.state.SetTrace(func(e fsm.TraceEvent) { h.traced.state = append(h.traced.state, byValue(e)) })
 	h.traced.follow(h.replica)
 }
 
 func (x *traced) follow(replica fsm.State) {
-	replica.SetTrace(func(e fsm.TraceEvent) { x.replica = append(x.replica, e) })
+	replica.SetTrace(func(e fsm.TraceEvent) { x.replica = append(x.replica, byValue(e)) })
 }
 
 // same compares the events, and removes them.
@@ -28,4 +28,12 @@ func (x *traced) same() error {
 		return fmt.Errorf("traced at the state: %+v\nat the replica: %+v", x.state, x.replica)
 	}
 	return nil
+}
+
+// byValue returns an event that can be compared later. Its detail stands for the message that it points to.
+func byValue(e fsm.TraceEvent) fsm.TraceEvent {
+	if e.New != nil {
+		e.Detail, e.New = fmt.Sprint(e.Detail, len(e.New.Record), e.New.Former), nil
+	}
+	return e
 }

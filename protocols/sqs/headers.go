@@ -14,6 +14,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // A message attribute is a header with the same name. The door adds these headers, and hides them from
@@ -23,7 +24,7 @@ const (
 	// The header of a Binary attribute is in base64.
 	typesHeader = "ferry-types"
 	// dedupHeader has the caller's deduplication ID, if the message has a hash in its place.
-	dedupHeader = "ferry-dedup-id"
+	dedupHeader = record.DedupHeaderSQS
 	// traceHeader has the system attribute AWSTraceHeader.
 	traceHeader = "ferry-aws-trace"
 )

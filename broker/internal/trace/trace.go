@@ -1,23 +1,24 @@
-// Package trace keeps the recent history of a group's messages, for the query "trace".
+// Package trace keeps the recent history of a group's messages, for the queries "trace" and "timeline".
 //
 // It owns a ring of events with a limited size. It never reads the state or the log: the
-// replica adds the events while it applies entries. Start reading at Trace.
+// replica adds the events while it applies entries. Start reading at Trace; search.go reads it.
 package trace
 
 import (
+	"hash/maphash"
 	"sync"
 
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 const (
-	textBytes     = 64   // average size of the details for each event
-	searchStep    = 4096 // events that a search checks before it lets new ones in
-	recentSources = 16   // sources that are compared with that of a new event
-	replyMax      = 1000 // events in a reply
-	blockEvents   = 512  // events in a block of 28 KB; blocks are allocated one by one, so that no entry waits long
+	textBytes     = 64  // average size of the details for each event
+	recentSources = 16  // sources that are compared with that of a new event
+	loopAttempts  = 10  // deliveries of a message after which equal events are only counted
+	eventsPerLoop = 16  // the ring counts in at most one of so many events, at about 350 bytes each
+	blockEvents   = 512 // events in a block of 20 KB; blocks are allocated one by one, so that no entry waits long
 )
 
 // Trace keeps the last events of the messages of a group, as this node's replica derives
@@ -25,7 +26,8 @@ const (
 // Its memory is limited, and it records how far back it reaches. Create it before the
 // replica is opened, and pass it to both.
 type Trace struct {
-	most int // events that the ring has room for
+	most int          // events that the ring has room for
+	seed maphash.Seed // random, so that no sender can choose an ID with the hash of another
 
 	mu       sync.Mutex
 	max      int           // events that are kept
@@ -37,40 +39,92 @@ type Trace struct {
 	text     int           // size of the details
 	from     uint64        // all events since this entry are here
 	fromWall int64
+	loops    map[loopKey]*loop
+	repeats  uint64 // events that loops have counted
 }
 
 // eventBlock has blockEvents events. An event has no pointers, so the garbage collector does not
 // read it. Its texts are in a source, which many events share.
 type eventBlock struct {
 	sources []eventSource
+	marks   []mark // in the order of their events
 	events  [blockEvents]storedEvent
 }
 
 type storedEvent struct {
 	index, token uint64
 	wallMillis   int64
-	id           api.MessageID
+	idIndex      uint64
+	idPosition   uint32
 	source       uint16
 }
 
-// eventSource is the part of an event that repeats. One with a detail belongs to a single event.
+// messageID is the ID of a message within its group.
+type messageID struct {
+	index    uint64
+	position uint32
+}
+
+func idOf(id api.MessageID) messageID { return messageID{id.Index, id.Position} }
+
+func (e *storedEvent) id() messageID { return messageID{e.idIndex, e.idPosition} }
+
+// mark belongs to the first event of a message. It has the hash of one of its record.SenderIDs, or links it
+// to its former ID.
+type mark struct {
+	value    uint64 // the hash, or the index of the former ID
+	position uint32
+	event    uint16
+	link     bool
+}
+
+func (m mark) former() messageID { return messageID{m.value, m.position} }
+
+// loop counts the repeats of an event, and has the last one. Otherwise a consumer that requeues one message
+// would push all other events out of the ring within seconds.
+type loop struct {
+	repeats uint64
+	last    storedEvent
+	before  uint64 // number of the event that follows last
+	serial  uint64 // Trace.repeats at that time
+}
+
+type loopKey struct {
+	id     messageID
+	source eventSource
+}
+
+// eventSource is the part of an event that repeats. One with a detail or a loop belongs to a single event.
 type eventSource struct {
 	session                   api.SessionID
 	consumer                  uint32
 	kind, queue, node, detail string
 	taker                     api.Taker
+	loop                      *loop
+}
+
+func sourceOf(e *fsm.TraceEvent, l *loop) eventSource {
+	return eventSource{e.Session, e.Consumer, e.Kind, e.Queue, e.Node, e.Detail, e.Taker, l}
+}
+
+// repeating returns the part of s that is equal in repeated events. Only a consumer keeps its session for long.
+func (s eventSource) repeating() eventSource {
+	if s.node, s.loop = "", nil; s.consumer == 0 {
+		s.session = api.SessionID{}
+	}
+	return s
 }
 
 // source returns the number of a recent equal source, or adds one.
-func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
+func (b *eventBlock) source(e *fsm.TraceEvent, l *loop) uint16 {
 	n := len(b.sources)
-	for i := n - 1; i >= max(0, n-recentSources) && e.Detail == ""; i-- {
+	for i := n - 1; i >= max(0, n-recentSources) && e.Detail == "" && l == nil; i-- {
 		s := &b.sources[i]
-		if s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue && s.node == e.Node && s.detail == "" && s.taker == e.Taker {
+		if s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue && s.node == e.Node && s.detail == "" && s.taker == e.Taker && s.loop == nil {
 			return uint16(i)
 		}
 	}
-	b.sources = append(b.sources, eventSource{e.Session, e.Consumer, e.Kind, e.Queue, e.Node, e.Detail, e.Taker})
+	b.sources = append(b.sources, sourceOf(e, l))
 	return uint16(n)
 }
 
@@ -78,7 +132,8 @@ func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
 func New(events int) *Trace {
 	events = max(1, events)
 	// One more block, because a block is used again only when all its events are removed.
-	return &Trace{most: events, max: events, from: 1, blocks: make([]*eventBlock, (events+blockEvents-1)/blockEvents+1)}
+	return &Trace{most: events, max: events, from: 1, seed: maphash.MakeSeed(), loops: map[loopKey]*loop{},
+		blocks: make([]*eventBlock, (events+blockEvents-1)/blockEvents+1)}
 }
 
 // Keep sets the number of events, at most that of New, and frees the memory of the older ones.
@@ -97,6 +152,20 @@ func (t *Trace) Keep(events int) {
 func (t *Trace) Add(e fsm.TraceEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	stored := storedEvent{index: e.Index, token: e.Token, wallMillis: e.WallMillis, idIndex: e.ID.Index, idPosition: e.ID.Position}
+	var l *loop
+	if e.Attempt > loopAttempts {
+		key := loopKey{stored.id(), sourceOf(&e, nil).repeating()}
+		if l = t.loops[key]; l != nil {
+			t.repeats++
+			*l = loop{l.repeats + 1, stored, t.next, t.repeats}
+			return
+		}
+		if len(t.loops) < t.max/eventsPerLoop {
+			l = &loop{}
+			t.loops[key] = l
+		}
+	}
 	for t.next-t.first == uint64(t.max) || t.next > t.first && t.text+len(e.Detail) > textBytes*t.max {
 		t.forget()
 	}
@@ -104,12 +173,31 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 	if t.next%blockEvents == 0 {
 		clear(b.events[:]) // loads them into the processor's cache together
 		clear(b.sources)
-		b.sources = b.sources[:0]
+		b.sources, b.marks = b.sources[:0], b.marks[:0]
 	}
-	b.events[t.next%blockEvents] = storedEvent{e.Index, e.Token, e.WallMillis, e.ID, b.source(&e)}
+	stored.source = b.source(&e, l)
+	b.events[t.next%blockEvents] = stored
+	if e.New != nil {
+		t.mark(b, e.New)
+	}
 	t.sources = len(b.sources)
 	t.next++
 	t.text += len(e.Detail)
+}
+
+// mark adds the marks of the next event. The link comes first, so that a search, which reads backwards, meets it last.
+func (t *Trace) mark(b *eventBlock, m *fsm.TracedMessage) {
+	event := uint16(t.next % blockEvents)
+	if m.Former.Index != 0 {
+		b.marks = append(b.marks, mark{m.Former.Index, m.Former.Position, event, true})
+	}
+	var ids record.SenderIDs
+	ids.Peek(m.Record)
+	for _, id := range &ids {
+		if len(id) > 0 {
+			b.marks = append(b.marks, mark{value: maphash.Bytes(t.seed, id), event: event})
+		}
+	}
 }
 
 // block returns the block of an event, and allocates it for its first one.
@@ -131,6 +219,9 @@ func (t *Trace) at(number uint64) (*storedEvent, *eventSource) {
 
 func (t *Trace) forget() {
 	e, s := t.at(t.first)
+	if s.loop != nil {
+		delete(t.loops, loopKey{e.id(), s.repeating()})
+	}
 	t.text -= len(s.detail)
 	s.detail = ""
 	t.from, t.fromWall = e.index+1, e.wallMillis
@@ -146,31 +237,7 @@ func (t *Trace) Restored(index uint64, wallMillis int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.blocks)
+	clear(t.loops)
 	t.first, t.next, t.text = 0, 0, 0
 	t.from, t.fromWall = index+1, wallMillis
-}
-
-// Find returns the last replyMax events of a message. The replica can add events in
-// the meantime.
-func (t *Trace) Find(id api.MessageID) (r transport.TraceReply) {
-	t.mu.Lock()
-	number, end := t.first, t.next
-	for number < end {
-		number = max(number, t.first)
-		for stop := min(number+searchStep, end); number < stop; number++ {
-			if e, s := t.at(number); e.id == id {
-				r.Events = append(r.Events, transport.TraceEvent{
-					Index: e.index, WallMs: e.wallMillis, Queue: s.queue, Kind: s.kind, Token: e.token,
-					Session: s.session, Consumer: s.consumer, Node: s.node, Detail: s.detail, Taker: s.taker,
-				})
-			}
-		}
-		t.mu.Unlock()
-		t.mu.Lock()
-		end = min(end, t.next) // Restored may have been called
-	}
-	r.FromIndex, r.FromMs = t.from, t.fromWall
-	t.mu.Unlock()
-	r.Events = r.Events[max(0, len(r.Events)-replyMax):]
-	return r
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -137,7 +138,7 @@ func (c *Composer) addKeys(header string, value table.Value) error {
 }
 
 // dedupHeader has the deduplication ID of a message, as for RabbitMQ's plugin rabbitmq-message-deduplication.
-const dedupHeader = "x-deduplication-header"
+const dedupHeader = record.DedupHeaderAMQP
 
 // dedupIDOf returns the deduplication ID of a header: a text or a whole number. Anything else is no ID.
 func dedupIDOf(value table.Value) string {

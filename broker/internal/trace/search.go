@@ -1,0 +1,257 @@
+package trace
+
+import (
+	"cmp"
+	"hash/maphash"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	replyMax       = 1000      // events in a reply
+	replyMessages  = 100       // messages in a reply, each with its copies
+	replyTextBytes = 256 << 10 // details in a reply
+	matchesMax     = 4096      // messages that a search follows; as many again that began in hidden queues
+	foundMax       = 8192      // events that a search collects before it compacts them
+	repeatsShown   = 3         // more equal events are folded
+)
+
+// Search selects messages. It follows them through edits and dead-letter exchanges, which give a message a new ID.
+type Search struct {
+	Group    uint32        // of the trace
+	ID       api.MessageID // zero, or of another group: none
+	SenderID string        // one of record.SenderIDs; "": none
+	// Show reports whether the user may see an event, and removes from it what must stay hidden. bySender is
+	// false for the events that ID has found. Hidden events count against no limit of the reply.
+	Show func(e *transport.TraceEvent, bySender bool) bool
+}
+
+// match is a message that a search has found, with all its later IDs.
+type match struct {
+	first    messageID
+	bySender bool
+}
+
+// found is an event that a search has found. Events are ordered by number, then by repeat.
+type found struct {
+	transport.TraceEvent
+	match
+	number, repeat uint64
+}
+
+// Find returns the last replyMax events of one message ID.
+func (t *Trace) Find(id api.MessageID) (r transport.TraceReply) {
+	var all []found
+	for n, last := t.blockRange(); n <= last; n++ {
+		all = t.collect(all, n, id.Group, map[messageID]match{idOf(id): {}}, false)
+	}
+	sortFound(all)
+	t.finish(&r, all[max(0, len(all)-replyMax):])
+	return r
+}
+
+// Timeline returns the events of the messages that s selects. The replica can add events in the meantime.
+func (t *Trace) Timeline(s Search) (r transport.TraceReply) {
+	var all, some []found
+	matches := t.firstIDs(&s)
+	for n, last := t.blockRange(); n <= last && len(matches) > 0; n++ {
+		some = t.collect(some[:0], n, s.Group, matches, true)
+		for i := range some {
+			if f := &some[i]; s.Show(&f.TraceEvent, f.bySender) {
+				all = append(all, *f)
+			}
+		}
+		if len(all) > foundMax {
+			all = compact(all, &r)
+		}
+	}
+	t.finish(&r, compact(all, &r))
+	return r
+}
+
+func (t *Trace) blockRange() (first, last int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return int64(t.first / blockEvents), int64(t.next / blockEvents)
+}
+
+// read calls f with the numbers of the events that a block still has, if any. It locks the ring for one block only.
+func (t *Trace) read(block int64, f func(b *eventBlock, from, end uint64)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if from, end := max(t.first, uint64(block)*blockEvents), min(t.next, uint64(block+1)*blockEvents); from < end {
+		f(t.block(from), from, end)
+	}
+}
+
+// firstIDs reads the marks from the newest to the oldest, and returns the first known ID of each selected message.
+func (t *Trace) firstIDs(s *Search) map[messageID]match {
+	matches, hash := map[messageID]match{}, maphash.String(t.seed, s.SenderID)
+	if s.ID.Index != 0 && s.ID.Group == s.Group {
+		matches[idOf(s.ID)] = match{first: idOf(s.ID)}
+	}
+	counts := map[bool]int{} // by whether the user sees the first event
+	for first, n := t.blockRange(); n >= first; n-- {
+		t.read(n, func(b *eventBlock, from, _ uint64) {
+			for _, m := range slices.Backward(b.marks) {
+				if uint64(m.event) < from%blockEvents || !m.link && m.value != hash {
+					continue
+				}
+				e := &b.events[m.event]
+				switch x, known := matches[e.id()]; {
+				case m.link && known:
+					delete(matches, e.id())
+					other, met := matches[m.former()]
+					matches[m.former()] = match{m.former(), x.bySender && (!met || other.bySender)}
+				case !m.link && !known:
+					shown := s.Show(&transport.TraceEvent{Queue: b.sources[e.source].queue}, true)
+					if counts[shown]++; counts[shown] <= matchesMax {
+						matches[e.id()] = match{e.id(), true}
+					}
+				}
+			}
+		})
+	}
+	return matches
+}
+
+// collect appends the events that a block has of the matches. With follow, it adds their later IDs to matches.
+func (t *Trace) collect(all []found, block int64, group uint32, matches map[messageID]match, follow bool) []found {
+	t.read(block, func(b *eventBlock, from, end uint64) {
+		for _, m := range b.marks {
+			if !m.link || !follow {
+				continue
+			}
+			if x, ok := matches[m.former()]; ok {
+				matches[b.events[m.event].id()] = x
+			}
+		}
+		for number := from; number < end; number++ {
+			e := &b.events[number%blockEvents]
+			x, ok := matches[e.id()]
+			if !ok {
+				continue
+			}
+			s := &b.sources[e.source]
+			f := found{s.event(e, group), x, number, math.MaxUint64}
+			if l := s.loop; l != nil && l.repeats > 0 {
+				f.Repeats = l.repeats - 1
+				all = append(all, found{s.event(&l.last, group), x, l.before, l.serial})
+			}
+			all = append(all, f)
+		}
+	})
+	return all
+}
+
+func (s *eventSource) event(e *storedEvent, group uint32) transport.TraceEvent {
+	return transport.TraceEvent{
+		Index: e.index, WallMs: e.wallMillis, Queue: s.queue, Kind: s.kind, Token: e.token,
+		Session: s.session, Consumer: s.consumer, Node: s.node, Detail: s.detail, Taker: s.taker,
+		Group: group, Message: transport.BrowseID{Index: e.idIndex, Position: e.idPosition},
+	}
+}
+
+func sortFound(all []found) {
+	slices.SortFunc(all, func(a, b found) int { return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.repeat, b.repeat)) })
+}
+
+// compact keeps the newest messages, and gives each an equal part of the reply, so that no loop hides another
+// message. It notes in r what it leaves out.
+func compact(all []found, r *transport.TraceReply) (kept []found) {
+	sortFound(all)
+	byMessage := map[messageID][]found{}
+	for _, f := range all {
+		byMessage[f.first] = append(byMessage[f.first], f)
+	}
+	newest := slices.SortedFunc(maps.Keys(byMessage), func(a, b messageID) int {
+		return cmp.Or(cmp.Compare(b.index, a.index), cmp.Compare(b.position, a.position))
+	})
+	if len(newest) > replyMessages {
+		newest, r.More = newest[:replyMessages], true
+	}
+	for _, id := range newest {
+		kept = append(kept, cutMiddle(fold(byMessage[id]), replyMax/len(newest), r)...)
+	}
+	sortFound(kept)
+	return kept
+}
+
+// fold keeps the first and the last of many equal events of a message. The first counts those in between.
+func fold(events []found) (folded []found) {
+	type run struct{ total, seen, at int }
+	runs, runOf := map[eventSource]*run{}, make([]*run, len(events))
+	for i, f := range events {
+		key := eventSource{session: f.Session, consumer: f.Consumer, kind: f.Kind, queue: f.Queue, detail: f.Detail, taker: f.Taker}.repeating()
+		if runs[key] == nil {
+			runs[key] = &run{}
+		}
+		runOf[i] = runs[key]
+		runOf[i].total++
+	}
+	for i, f := range events {
+		r := runOf[i]
+		if r.seen++; r.seen == 1 {
+			r.at = len(folded)
+		} else if r.seen < r.total && r.total > repeatsShown {
+			folded[r.at].Repeats += 1 + f.Repeats
+			continue
+		}
+		folded = append(folded, f)
+	}
+	return folded
+}
+
+// cutMiddle keeps the beginning and the end of a list of events.
+func cutMiddle[E any](events []E, limit int, r *transport.TraceReply) []E {
+	if len(events) <= limit {
+		return events
+	}
+	r.Cut = true
+	return slices.Delete(events, limit/2, len(events)-limit/2)
+}
+
+func (t *Trace) finish(r *transport.TraceReply, all []found) {
+	for _, f := range all {
+		r.Events = append(r.Events, f.TraceEvent)
+	}
+	shortenDetails(r.Events)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.FromIndex, r.FromMs = t.from, t.fromWall
+}
+
+// shortenDetails lets a reply fit into a frame. The newest events keep their whole details.
+func shortenDetails(events []transport.TraceEvent) {
+	const short = replyTextBytes / replyMax
+	bytes := 0
+	for i := range slices.Backward(events) {
+		e := &events[i]
+		if bytes += len(e.Detail); bytes > replyTextBytes && len(e.Detail) > short {
+			e.Detail = strings.ToValidUTF8(e.Detail[:short], "") + "…"
+		}
+	}
+}
+
+// Merge adds the timeline of another group to r, by the wall clock. r then reaches back as far as both do.
+func Merge(r, other *transport.TraceReply) {
+	if r.FromIndex == 0 || other.FromMs > r.FromMs {
+		r.FromIndex, r.FromMs = other.FromIndex, other.FromMs
+	}
+	r.More, r.Cut, r.Missing = r.More || other.More, r.Cut || other.Cut, append(r.Missing, other.Missing...)
+	var merged []transport.TraceEvent
+	a, b := r.Events, other.Events
+	for len(a) > 0 && len(b) > 0 { // sorting could change the order within a group
+		if b[0].WallMs < a[0].WallMs {
+			a, b = b, a
+		}
+		merged, a = append(merged, a[0]), a[1:]
+	}
+	r.Events = cutMiddle(slices.Concat(merged, a, b), replyMax, r)
+	shortenDetails(r.Events)
+}

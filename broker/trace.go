@@ -1,0 +1,214 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/broker/internal/trace"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The queries "trace" and "timeline". The second is a kind of its own, because an older node would pass new
+// fields of "trace" on without checking the right consume. The node with the events filters them, so that hidden
+// ones neither use up the reply nor show in its limits.
+
+// searchesSenderID reports whether a query is for a timeline that reveals contents of messages.
+func searchesSenderID(q *transport.Query) bool {
+	var m transport.TimelineQuery
+	return q.Kind == transport.QueryTimeline && transport.Unmarshal(q.Body, &m) == nil && m.SenderID != ""
+}
+
+// timeline joins the timelines of the shards. It fails if none answers, or not the one in the message ID.
+func (qs *queries) timeline(ctx context.Context, r rights, x routedQuery) (reply transport.QueryReply, _ error) {
+	var m transport.TimelineQuery
+	if err := cmp.Or(x.unknown, transport.Unmarshal(x.Body, &m)); err != nil {
+		return reply, err
+	}
+	if m.User, m.Users = r.user.Name, r.rules.Revision(); m.User == access.AdminUser {
+		m.Users = 0
+	}
+	x.Body = transport.Marshal(&m)
+	type part struct {
+		transport.TraceReply
+		unapplied uint64
+		err       error
+	}
+	hasID := func(sh *shard) bool { return m.Index != 0 && m.Group == sh.id }
+	parts := inParallel(x.shards, func(sh *shard) (p part) {
+		if p.unapplied, p.err = qs.shardTimeline(ctx, r, x, sh, hasID(sh), &p.TraceReply); p.err == nil {
+			qs.nameClients(ctx, r, sh, p.Events)
+		}
+		return p
+	})
+	var all transport.TraceReply
+	answered := slices.ContainsFunc(parts, func(p part) bool { return p.err == nil })
+	for i, p := range parts {
+		switch sh := x.shards[i]; {
+		case p.err == nil:
+			trace.Merge(&all, &p.TraceReply)
+			reply.Unapplied += p.unapplied
+		case !answered || hasID(sh):
+			return reply, p.err
+		default:
+			all.Missing = append(all.Missing, fmt.Sprintf("shard %s was not searched: %s", x.layout.NameOf(sh.id), transport.AsError(p.err).Message))
+		}
+	}
+	reply.Stale, reply.Body = x.Stale, all.AppendTo(nil)
+	return reply, nil
+}
+
+// shardTimeline asks one shard. hasID says that the message ID of the query is of this shard.
+func (qs *queries) shardTimeline(ctx context.Context, r rights, x routedQuery, sh *shard, hasID bool, into *transport.TraceReply) (unapplied uint64, _ error) {
+	if x.merged {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, replicaTimeout)
+		defer cancel()
+	}
+	if x.shards = []*shard{sh}; x.notCompared[sh.id] != nil && qs.mustWithhold(r, &x) {
+		return 0, x.notCompared[sh.id]
+	}
+	reply, err := qs.ask(ctx, &x, sh)
+	if err != nil || into.Decode(reply.Body) == nil {
+		return reply.Unapplied, err
+	}
+	node := "a node of shard " + x.layout.NameOf(sh.id) // it has answered with a list of queues
+	if leader, err := sh.leader(); err == nil && !x.Stale {
+		node = "node " + leader
+	}
+	older := transport.Errorf(api.CodeUnsupported, "%s %s", node, transport.NoTimelines)
+	if !hasID {
+		return 0, older
+	}
+	x.Kind, *into = transport.QueryTrace, transport.TraceReply{}
+	if reply, err = qs.visibleQuery(ctx, r, x); err == nil {
+		err = into.Decode(reply.Body)
+	}
+	into.Missing = []string{older.Message}
+	return reply.Unapplied, err
+}
+
+// readTrace answers "trace" or "timeline" from this node's replica.
+func (qs *queries) readTrace(g Group, q *transport.Query) (transport.QueryReply, error) {
+	reply := transport.QueryReply{Stale: true}
+	var m transport.TimelineQuery
+	if err := transport.Unmarshal(q.Body, &m); err != nil {
+		return reply, err
+	}
+	t := qs.o.Trace(g.ID())
+	if t == nil {
+		return reply, transport.Errorf(api.CodeUnsupported, "node %s keeps no trace", qs.o.Node)
+	}
+	g.View(func(s fsm.View) { reply.Index = s.Index() })
+	if q.Kind == transport.QueryTrace {
+		reply.Body = t.Find(api.MessageID{Group: g.ID(), Index: m.Index, Position: m.Position}).AppendTo(nil)
+		return reply, nil
+	}
+	rules := qs.rules.refresh().Rules
+	if rules.Revision() < m.Users {
+		return reply, transport.Errorf(api.CodeNoLeader, "node %s has not applied the last change of users", qs.o.Node)
+	}
+	reply.Body = t.Timeline(trace.Search{
+		Group: g.ID(), ID: api.MessageID{Group: m.Group, Index: m.Index, Position: m.Position},
+		SenderID: m.SenderID, Show: newRights(rules, m.User).showEvent,
+	}).AppendTo(nil)
+	return reply, nil
+}
+
+// showEvent implements trace.Search.Show.
+func (r rights) showEvent(e *transport.TraceEvent, bySender bool) bool {
+	sees := func(queue string) bool {
+		if queue == "" { // the answer to a request
+			queue = access.All
+		}
+		return r.may(access.Look, queue) && (!bySender || r.may(access.Consume, queue))
+	}
+	switch moved := e.Kind == api.TraceMoved; {
+	case moved && !sees(e.Queue): // the target has no event of its own
+		*e = transport.TraceEvent{Index: e.Index, WallMs: e.WallMs, Queue: e.Detail, Kind: api.TracePublished, Group: e.Group, Message: e.Message}
+	case moved && bySender && !sees(e.Detail):
+		e.Detail = hiddenName
+	default:
+		r.hideDetail(e)
+	}
+	return sees(e.Queue)
+}
+
+func (r rights) hideDetail(e *transport.TraceEvent) {
+	switch e.Kind {
+	case api.TraceMoved:
+		e.Detail = r.shown(e.Detail)
+	case api.TracePublished:
+		e.Detail = hideExchange(r, e.Detail)
+	}
+}
+
+func (r rights) hideEvents(x *transport.TraceReply) {
+	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.may(access.Look, e.Queue) })
+	for i := range x.Events {
+		r.hideDetail(&x.Events[i])
+	}
+}
+
+// nameClients adds the names and addresses that the nodes still know. As in the lists of consumers and
+// connections, a client that is no consumer of the queue needs the right look on all names.
+func (qs *queries) nameClients(ctx context.Context, r rights, sh *shard, events []transport.TraceEvent) {
+	ctx, cancel := context.WithTimeout(ctx, clientsTimeout)
+	defer cancel()
+	byNode := map[string][]*transport.TraceEvent{}
+	for i := range events {
+		if e := &events[i]; e.Node != "" && (e.Consumer != 0 || r.may(access.Look, access.All)) {
+			byNode[e.Node] = append(byNode[e.Node], e)
+		}
+	}
+	var asked sync.WaitGroup
+	for node, events := range byNode {
+		asked.Go(func() {
+			refs := make([]clientRef, len(events))
+			for i, e := range events {
+				refs[i].Session = e.Session
+			}
+			if clients, err := qs.clientsAt(ctx, sh, node, refs); err == nil { // otherwise they have only their sessions
+				for i, c := range clients {
+					events[i].Client, events[i].Addr = c.Name, c.Addr
+				}
+			}
+		})
+	}
+	asked.Wait()
+}
+
+// formerClientsMax is the number of sessions whose clients a node remembers at least after they have left.
+const formerClientsMax = 2048
+
+// formerClients lets a timeline name a consumer that has crashed.
+type formerClients struct {
+	mu           sync.Mutex
+	newer, older map[api.SessionID]attachedClient
+}
+
+func (f *formerClients) add(h *handle) {
+	if !h.Attached() { // a refused Attach may name the session of another user
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.newer == nil || len(f.newer) == formerClientsMax {
+		f.newer, f.older = map[api.SessionID]attachedClient{}, f.newer
+	}
+	f.newer[h.Session] = attachedClient{Name: h.conn.identity.name, Addr: h.conn.remote}
+}
+
+func (f *formerClients) get(id api.SessionID) attachedClient {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if c, ok := f.newer[id]; ok {
+		return c
+	}
+	return f.older[id]
+}
