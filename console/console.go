@@ -95,6 +95,7 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 		"queues/{queue}":          (*caller).queue,
 		"queues/{queue}/messages": (*caller).messages,
 		"messages/{id}":           (*caller).message,
+		"trace":                   (*caller).trace,
 		"dead":                    (*caller).dead,
 		"dead/{queue}":            (*caller).deadLetters,
 		"topics":                  (*caller).topics,

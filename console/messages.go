@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/hex"
@@ -90,6 +89,7 @@ func filterOf(v url.Values) (f client.Filter, err error) {
 		f.States = []client.MessageState{client.Ready + client.MessageState(i)}
 	}
 	f.Group, f.Tenant, f.Reason = v.Get("group"), v.Get("tenant"), v.Get("reason")
+	f.SenderID = strings.TrimSpace(v.Get("known"))
 	f.Header, f.HeaderValue, _ = strings.Cut(v.Get("header"), "=")
 	if older := v.Get("older"); older != "" {
 		if f.OlderThan, err = duration.Parse(older); err != nil {
@@ -117,8 +117,13 @@ func (c *caller) messages(r *http.Request) (view, error) {
 	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, &q)}
 	v := view{Page: "messages", Title: "Messages of " + c.title(queue), Data: d}
 	f, err := filterOf(values)
-	text := []byte(values.Get("text"))
-	if d.Hidden && (len(text) > 0 || f.Header != "") {
+	text := values.Get("text")
+	if id, ok := views.LikelyMessageID(f.SenderID); ok {
+		if m, _ := find1(r.Context(), conn, queue, id, false); m != nil { // the search below reports errors
+			f.ID, f.SenderID = id, ""
+		}
+	}
+	if d.Hidden && (len(text) > 0 || f.Header != "" || f.SenderID != "") {
 		err = inputf("this console does not show you headers and bodies, so it does not search them")
 	}
 	if err != nil {
@@ -141,7 +146,7 @@ func (c *caller) messages(r *http.Request) (view, error) {
 		if m.Message != nil && m.Bytes > api.MaxMessageBytes {
 			large += m.Bytes
 		}
-		if d.Looked++; len(text) == 0 || m.Message != nil && bytes.Contains(m.Message.Body, text) {
+		if d.Looked++; m.BodyContains(text) {
 			row := rowOf(queue, m)
 			row.Message = nil // thousands of bodies would fill the memory
 			rows = append(rows, row)
@@ -184,7 +189,7 @@ type messageData struct {
 	Editable   bool
 	Headers    []headerRow
 	Properties map[string]string // of AMQP
-	Events     []client.TraceEvent
+	Timeline   timeline
 	Hidden     bool
 }
 
@@ -216,11 +221,11 @@ func (c *caller) message(r *http.Request) (view, error) {
 			offers = messageOffers(c, d.Queue, m, d.Editable)
 		}
 	}
-	t, err := conn.Trace(r.Context(), id)
+	t, err := conn.TimelineOf(r.Context(), id)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return view{}, err
 	}
-	d.Events = t.Events
+	d.Timeline = c.timelineOf(t)
 	return view{Page: "message", Title: "Message " + d.ID, Offers: offers, Data: d}, nil
 }
 

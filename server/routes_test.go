@@ -28,6 +28,7 @@ type routeRow struct {
 	path    string // "": that of the pattern
 	values  string // of the query or form
 	status  int    // if it is allowed; 0: 200, or 303 for a POST
+	filters bool   // with rights on other names, it shows nothing
 	changes bool   // routeScene.state differs afterwards
 }
 
@@ -68,6 +69,7 @@ var routeRows = map[string]routeRow{
 	"GET /console/exchanges/{exchange}":    {needs: "any"},
 	"GET /console/queues/{queue}/messages": {needs: "look"},
 	"GET /console/messages/{id}":           {needs: "look", values: "queue={queue}"},
+	"GET /console/trace":                   {needs: "look", filters: true, values: "find={id}"},
 	"GET /console/dead/{queue}":            {needs: "look", path: "/console/dead/{queue}.dlq"},
 
 	"POST /console/do/create":           {needs: "manage", changes: true, values: "queue={queue}-new"},
@@ -259,7 +261,7 @@ func (s *routeScene) check() {
 	all := []string{"publish", "consume", "manage", "look"}
 	if strings.Contains(s.pattern, console.Path) {
 		ann = s.logIn(s.token)
-		if s.grant("other.", all...); len(needs) > 0 {
+		if s.grant("other.", all...); len(needs) > 0 && !s.filters {
 			s.request(ann, http.StatusForbidden, "with all rights on other names")
 		} else {
 			require.NotContains(s, s.request(ann, 0, "with all rights on other names"), s.prefix)

@@ -91,6 +91,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - &message_id {name: id, in: query, schema: *text, description: The ID of one message.}
         - &job_key {name: dedup_id, in: query, schema: *text, description: The deduplication ID of a unique job.}
+        - {name: sender_id, in: query, schema: *text, description: "An AMQP message ID, correlation ID, deduplication ID or trace ID."}
       responses:
         "200": {description: Ordered by place., content: {application/json: {schema: {$ref: "#/components/schemas/BrowsedList"}}}}
         default: *error
@@ -437,6 +438,15 @@ paths:
           description: With mistakes, nothing was changed. Otherwise changes says how far it came.
           content: {application/json: {schema: {$ref: "#/components/schemas/ApplyFailure"}}}
 
+  /v1/trace:
+    get:
+      operationId: trace
+      summary: Find recent messages by an ID, and show their history
+      parameters:
+        - {name: id, in: query, required: true, schema: *text, description: "A message ID, or the sender's AMQP message ID, correlation ID, deduplication ID or trace ID."}
+      responses:
+        "200": {description: It has no events if nothing was found., content: {application/json: {schema: {$ref: "#/components/schemas/Trace"}}}}
+        default: *error
   /v1/whoami:
     get:
       operationId: whoami
@@ -917,6 +927,33 @@ components:
       type: object
       required: [kind, text]
       properties: {kind: *string, text: *string, count: *integer, until: *time, name: *string, takesBytes: *integer}
+    Trace:
+      type: object
+      required: [id, events, from_index]
+      properties:
+        id: *string
+        events: {type: array, items: {$ref: "#/components/schemas/Event"}, description: The oldest first.}
+        from_index: *integer
+        from: {type: string, format: date-time, description: How far back the trace reaches; absent if it has everything.}
+        gaps: {type: array, items: *string, description: "What is left out, such as a shard that did not answer."}
+    Event:
+      type: object
+      required: [index, at, queue, kind]
+      properties:
+        index: *integer
+        at: *time
+        queue: *string
+        kind: {type: string, description: "Such as published, delivered, nacked, dead, moved or acked."}
+        token: *integer
+        session: *string
+        consumer: *integer
+        node: *string
+        detail: *string
+        taker: {$ref: "#/components/schemas/Taker"}
+        message: {type: string, description: The ID that the message had then.}
+        repeats: {type: integer, format: int64, description: Equal events after this one that are left out.}
+        client: *string
+        addr: *string
     Identity:
       type: object
       required: [user, without_users, node]

@@ -147,7 +147,7 @@ func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 	for name, v := range map[string]any{
 		"Failure": failure{}, "Outcome": outcome{}, "QueueList": queueList{}, "TopicList": topicList{},
 		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[receipt]{},
-		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
+		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Trace": view.Trace{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
 		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": routed{}, "Identity": view.Identity{},
 		"Applied": definitions.Result{}, "ApplyFailure": applyFailure{},
 	} {

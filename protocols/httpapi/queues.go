@@ -158,6 +158,17 @@ func explain(c *call) error {
 	return c.answer(http.StatusOK, view.ExplanationOf(e))
 }
 
+func timeline(c *call) error {
+	if err := c.Reserve(api.MaxMessageBytes); err != nil {
+		return err
+	}
+	t, err := c.conn.Timeline(c.Context(), c.text(messageID))
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, view.TraceOf(c.text(messageID), t))
+}
+
 // setPaused returns the route that pauses or resumes a queue.
 func setPaused(set func(*client.Conn, context.Context, string) error) func(*call) error {
 	return func(c *call) error {
@@ -196,11 +207,15 @@ var (
 	bodies     = boolean("bodies")
 	afterPlace = number("after", 0, math.MaxInt64)
 	messageID  = text("id")
+	senderID   = text("sender_id")
 )
 
 // filter returns the filter for the messages that a request names.
 func (c *call) filter() (f client.Filter, err error) {
-	f = client.Filter{After: uint64(c.number(afterPlace)), DedupID: c.text(dedupID)}
+	f = client.Filter{After: uint64(c.number(afterPlace)), DedupID: c.text(dedupID), SenderID: c.text(senderID)}
+	if c.has(senderID) && f.SenderID == "" {
+		return f, door.Invalid("sender_id: it is empty")
+	}
 	if c.has(dedupID) && f.DedupID == "" {
 		return f, door.Invalid("dedup_id: it is empty")
 	}

@@ -89,6 +89,8 @@ var rightsTable = []rightsRow{
 	{"export_definitions", "GET definitions", "", nil},
 	{"apply_definitions", "POST definitions", "queues: [{name: $N}]", []string{"manage $N"}},
 	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-to: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
+	{"trace", "GET trace?id=job", "", []string{"look $O", "consume $O"}},
+	{"browse", "GET queues/$O/messages?sender_id=job", "", []string{"look $O", "consume $O"}},
 	{"whoami", "GET whoami", "", nil},
 	{"openapi", "GET openapi.json", "", nil},
 }
@@ -139,6 +141,8 @@ func TestARouteWorksWithExactlyItsRights(t *testing.T) {
 				a := s.sendAs(row, allRightsBut(lacking))
 				if row.route == "settle" {
 					a.has("results.0.error.code", "denied")
+				} else if row.route == "trace" { // it leaves out what the user may not see
+					a.has("id", "job", "events.0", nil)
 				} else {
 					require.Equal(t, 403, a.StatusCode, "without %s: %s", lacking, a.text)
 				}

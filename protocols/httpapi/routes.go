@@ -51,7 +51,7 @@ var routes = []*route{
 	{"publish", "POST", "queues/{queue}/messages", messageParams, rawBody, publish},
 	{"publish_batch", "POST", "queues/{queue}/batch", nil, batchBody, publishBatch},
 	{"take", "POST", "queues/{queue}/take", fields{takeMax, takeWait, takeCollect, lease}, body{}, take},
-	{"browse", "GET", "queues/{queue}/messages", fields{bodies, afterPlace, limit, messageID, dedupID}, body{}, browse},
+	{"browse", "GET", "queues/{queue}/messages", fields{bodies, afterPlace, limit, messageID, dedupID, senderID}, body{}, browse},
 	{"cancel_message", "DELETE", "queues/{queue}/messages", fields{messageID, dedupID}, body{}, cancelMessage},
 	{"pause_queue", "POST", "queues/{queue}/pause", nil, body{}, setPaused((*client.Conn).PauseQueue)},
 	{"resume_queue", "POST", "queues/{queue}/resume", nil, body{}, setPaused((*client.Conn).ResumeQueue)},
@@ -95,6 +95,7 @@ var routes = []*route{
 	{"export_definitions", "GET", "definitions", fields{namePrefix}, body{}, exportDefinitions},
 	{"apply_definitions", "POST", "definitions", applyParams, definitionsBody, applyDefinitions},
 
+	{"trace", "GET", "trace", fields{messageID}, body{}, timeline},
 	{"whoami", "GET", "whoami", nil, body{}, whoami},
 	{"openapi", "GET", "openapi.json", nil, body{}, describe},
 }

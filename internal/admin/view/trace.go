@@ -1,15 +1,26 @@
 package view
 
-import "github.com/ferrymq/ferrymq/client"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
 
-// Trace is the JSON of the history of a message.
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Trace is the JSON of the history of the messages with an ID.
 type Trace struct {
 	ID     string  `json:"id"`
 	Events []Event `json:"events"` // the oldest first
 	// FromIndex is the first entry of the log that the trace covers, From its
 	// time. From is empty if the trace covers all entries.
-	FromIndex uint64 `json:"from_index"`
-	From      string `json:"from,omitempty"`
+	FromIndex uint64   `json:"from_index"`
+	From      string   `json:"from,omitempty"`
+	Gaps      []string `json:"gaps,omitempty"` // what is left out, in words
 }
 
 // Event is one thing that happened to a message.
@@ -24,16 +35,105 @@ type Event struct {
 	Node     string `json:"node,omitempty"`
 	Detail   string `json:"detail,omitempty"`
 	Taker    Taker  `json:"taker,omitzero"`
+	Message  string `json:"message,omitempty"` // its ID at that time
+	Repeats  uint64 `json:"repeats,omitempty"` // equal events after this one that are left out
+	Client   string `json:"client,omitempty"`
+	Addr     string `json:"addr,omitempty"`
 }
 
-// TraceOf converts a trace.
-func TraceOf(t client.Trace) Trace {
-	v := Trace{ID: t.ID.String(), Events: []Event{}, FromIndex: t.FromIndex, From: Time(t.From)}
+// TraceOf converts the timeline that a search for id has found.
+func TraceOf(id string, t client.Timeline) Trace {
+	if t.ID.Index != 0 {
+		id = t.ID.String()
+	}
+	v := Trace{ID: id, Events: []Event{}, FromIndex: t.FromIndex, From: Time(t.From), Gaps: Gaps(t)}
 	for _, e := range t.Events {
 		v.Events = append(v.Events, Event{
 			Index: e.Index, At: Time(e.At), Queue: e.Queue, Kind: e.Kind, Token: e.Token,
 			Session: sessionText(e.Session), Consumer: e.Consumer, Node: e.Node, Detail: e.Detail, Taker: Taker(e.Taker),
+			Message: e.Message.String(), Repeats: e.Repeats, Client: e.Client, Addr: e.Addr,
 		})
 	}
 	return v
+}
+
+// Gaps returns what a timeline leaves out, in words.
+func Gaps(t client.Timeline) []string {
+	gaps := slices.Clone(t.Missing)
+	if t.More {
+		gaps = append(gaps, "more messages have this ID, and only the newest are shown")
+	}
+	if t.Cut {
+		gaps = append(gaps, "there are too many events, so some in the middle are left out")
+	}
+	return gaps
+}
+
+// BrowseCommand returns the command that finds a waiting message by an ID that the trace lacks.
+func BrowseCommand(id string) *remedy.Command {
+	flag := "--sender-id"
+	if _, ok := LikelyMessageID(id); ok {
+		flag = "--id"
+	}
+	return remedy.Ferry("message browse", "QUEUE").Flag(flag, id)
+}
+
+// LikelyMessageID parses an ID that is more likely ours than a sender's. Dates and all UUIDs parse too, but
+// the first have leading zeros, and the second a version where our log index has zeros.
+func LikelyMessageID(text string) (client.MessageID, bool) {
+	id, err := client.ParseMessageID(text)
+	return id, err == nil && (id.String() == text || strings.EqualFold(id.UUID(), text) && id.Index < 1<<44)
+}
+
+// EventBy returns the client of an event, as well as it is known.
+func EventBy(e client.TraceEvent) string {
+	switch {
+	case e.Taker != client.Taker{}:
+		return e.Taker.String()
+	case e.Kind == api.TraceDead, e.Kind == api.TraceParked, e.Kind == api.TraceExpired, e.Kind == api.TraceReady:
+		return "" // the queue did it
+	case e.Client != "" && e.Addr != "":
+		return e.Client + " at " + e.Addr
+	case e.Client == "" && e.Addr == "" && e.Consumer != 0:
+		return fmt.Sprintf("session %.8s", sessionText(e.Session))
+	}
+	return e.Client + e.Addr
+}
+
+// eventTexts explains the details that the broker writes itself, by kind and detail.
+var eventTexts = map[[2]string]string{
+	{api.TraceNacked, "message: requeued by an AMQP consumer"}: "nack or reject with requeue",
+	{api.TraceRejected, "rejected by an AMQP consumer"}:        "nack or reject without requeue",
+	{api.TraceNacked, "message"}:                               "failed without an error text",
+	{api.TraceNacked, "shutdown"}:                              "given back without a failure",
+	{api.TraceNacked, "unstarted"}:                             "given back before the consumer started it",
+	{api.TraceExpiredLease, ""}:                                "no ack in time",
+	{api.TraceReady, ""}:                                       "its delay has ended",
+	{api.TraceDuplicate, ""}:                                   "published again, and not stored",
+	{api.TraceDead, api.DeathFailures}:                         "dead-lettered: too many failures",
+}
+
+// EventText returns the detail of an event for a reader. title returns how a queue is shown.
+func EventText(e client.TraceEvent, title func(queue string) string) string {
+	text := e.Detail
+	switch rest, routed := strings.CutPrefix(text, "through exchange "); {
+	case e.Kind == api.TracePublished && routed:
+		exchange, _, _ := strings.Cut(rest, " ")
+		text = "through exchange " + vhost.Original(exchange, nil) + rest[len(exchange):]
+	case e.Kind == api.TraceMoved:
+		text = "to " + title(text)
+	case e.Kind == api.TraceDead:
+		text = "dead-lettered: " + text
+	case e.Kind == api.TraceNacked:
+		text = strings.TrimPrefix(text, "message: ")
+	}
+	return cmp.Or(eventTexts[[2]string{e.Kind, e.Detail}], text)
+}
+
+// EventKind returns the kind of an event for a reader, who would take an acked dead letter for done.
+func EventKind(e client.TraceEvent) string {
+	if e.Kind == api.TraceAcked && e.Detail == "given to the dead-letter exchange" {
+		return "forwarded"
+	}
+	return e.Kind
 }

@@ -31,12 +31,14 @@ func (a *app) messageBrowse() *cobra.Command {
 			"orders.dlq.",
 		Example: "  ferry message browse orders --state scheduled,retrying\n" +
 			"  ferry message browse orders.dlq --reason rejected --body\n" +
+			"  ferry message browse orders --sender-id order-17\n" +
 			"  ferry message browse orders --older-than 1h --limit 0 -o json",
 	}
 	o := addFilter(c)
 	o.addState(c)
 	limit := c.Flags().IntP("limit", "n", browseLimit, "number of messages at most; 0: all")
 	body := c.Flags().Bool("body", false, "with headers, AMQP properties and bodies; a table shows the beginning")
+	inBody := c.Flags().String("text", "", "only with this text in the body; it implies --body")
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		f, err := o.filter()
@@ -45,13 +47,13 @@ func (a *app) messageBrowse() *cobra.Command {
 		}
 		refs, err := parseRefs(o.ids)
 		if err != nil {
-			return fmt.Errorf("--id: %w", err)
+			return fmt.Errorf("--id: %w; for other IDs use --sender-id", err)
 		}
-		if err := atLeast("limit", *limit, 0); err != nil {
+		if err := mistakes(atLeast("limit", *limit, 0), empty(c.Flags(), "text")); err != nil {
 			return err
 		}
 		f.IDs = idsOf(refs)
-		b := browse{filter: f, limit: *limit, bodies: *body, opts: a.readOptions(*stale)}
+		b := browse{filter: f, limit: *limit, bodies: *body || *inBody != "", text: *inBody, opts: a.readOptions(*stale)}
 		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			return a.printBrowsed(ctx, conn, args[0], &b)
 		})
@@ -64,6 +66,7 @@ type browse struct {
 	filter client.Filter
 	limit  int // 0: none
 	bodies bool
+	text   string // in the body
 	opts   []client.ReadOption
 }
 
@@ -77,6 +80,9 @@ func (b *browse) each(ctx context.Context, conn *client.Conn, queue string, f fu
 	for m, err := range look(ctx, queue, b.filter, b.opts...) {
 		if err != nil {
 			return err
+		}
+		if !m.BodyContains(b.text) {
+			continue
 		}
 		found++
 		more, err := f(&m)

@@ -17,12 +17,13 @@ var (
 )
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"id", "dedup-id", "header", "reason", "error", "died-in", "group", "tenant", "state", "older-than", "younger-than"}
+var filterNames = []string{"id", "sender-id", "dedup-id", "header", "reason", "error", "died-in", "group", "tenant", "state", "older-than", "younger-than"}
 
 // filterFlags select messages of a queue.
 type filterFlags struct {
 	flags         *pflag.FlagSet
 	ids           []string
+	senderID      string
 	dedupID       string
 	header        string
 	reason        string
@@ -39,6 +40,7 @@ func addFilter(c *cobra.Command) *filterFlags {
 	o := &filterFlags{flags: c.Flags()}
 	f := o.flags
 	f.StringSliceVar(&o.ids, "id", nil, "only these; may be repeated")
+	f.StringVar(&o.senderID, "sender-id", "", "only with this AMQP message ID, correlation ID, deduplication ID or trace ID")
 	f.StringVar(&o.dedupID, "dedup-id", "", "only with this deduplication ID, such as the key of a unique job")
 	f.StringVar(&o.header, "header", "", "only with this header: name or name=value")
 	f.StringVar(&o.error, "error", "", "only dead letters whose last error contains this text")
@@ -74,7 +76,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 	if err := empty(o.flags, filterNames...); err != nil {
 		return client.Filter{}, err
 	}
-	f := client.Filter{DedupID: o.dedupID, Reason: o.reason, Error: o.error, DiedIn: o.diedIn, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
+	f := client.Filter{SenderID: o.senderID, DedupID: o.dedupID, Reason: o.reason, Error: o.error, DiedIn: o.diedIn, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
 	f.Header, f.HeaderValue, _ = strings.Cut(o.header, "=")
 	switch {
 	case o.header != "" && f.Header == "":
@@ -98,7 +100,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 // check checks the values of flags that exclude each other.
 func (o *filterFlags) check() error {
 	if err := mistakes(atLeast("older-than", o.older, 0), atLeast("younger-than", o.younger, 0),
-		text("dedup-id", o.dedupID), text("group", o.group), text("tenant", o.tenant), name(o.flags, "died-in")); err != nil {
+		text("sender-id", o.senderID), text("dedup-id", o.dedupID), text("group", o.group), text("tenant", o.tenant), name(o.flags, "died-in")); err != nil {
 		return err
 	}
 	if o.younger > 0 && o.older > o.younger {

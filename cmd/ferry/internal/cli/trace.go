@@ -3,61 +3,96 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (a *app) trace() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "trace ID",
-		Short: "Show the history of a message",
-		Long: "Show what happened to a message, even after it is gone: events with time, consumer,\n" +
-			"token and log entry. The last line shows how far back the trace of the node reaches.\n" +
-			"The ID may be the MessageId that an SQS client sees.\n" +
-			"Exit code 3: the trace has no event of the message.",
+		Short: "Find a message by any of its IDs, and show its history",
+		Long: "Show what happened to recent messages in all queues, even after they are gone. The ID is\n" +
+			"a message ID like 0-17-3, the MessageId of SQS, or an ID that the sender knows: AMQP's\n" +
+			"message ID, the correlation ID, a header correlation-id, the deduplication ID, or the\n" +
+			"trace ID of traceparent. A sender's ID needs the rights look and consume on a queue.\n" +
+			"The last line shows how far back the trace reaches.\n" +
+			"Exit code 3: the trace has no event with the ID.",
+		Example: "  ferry trace order-17\n  ferry trace 0-17-3 -o json",
 	}
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		ref, err := parseRef(args[0])
-		if err != nil {
-			return err
+		id := args[0]
+		if ref, err := parseRef(id); err == nil && ref.Place != 0 {
+			id = ref.ID.String()
+		}
+		if id == "" || len(id) > client.MaxTextBytes {
+			return usagef("an ID has 1 to %d bytes", client.MaxTextBytes)
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			t, err := conn.Trace(ctx, ref.ID, a.readOptions(*stale)...)
+			t, err := conn.Timeline(ctx, id, a.readOptions(*stale)...)
 			if err != nil {
 				return err
 			}
-			return a.printTrace(view.TraceOf(t))
+			return a.printTrace(id, t, queueTitles(ctx, conn))
 		})
 	}
 	return a.remote(c)
 }
 
-func (a *app) printTrace(v view.Trace) error {
+// queueTitles returns a function that names a queue as AMQP programs know it.
+func queueTitles(ctx context.Context, conn *client.Conn) func(string) string {
+	amqpNames := map[string]string{}
+	return func(queue string) string {
+		if _, asked := amqpNames[queue]; !asked && vhost.IsHashed(strings.TrimSuffix(queue, api.DeadLetterSuffix)) {
+			q, _ := conn.Queue(ctx, queue, client.Stale()) // a deleted queue keeps its native name
+			amqpNames[queue] = q.AMQPName
+		}
+		return vhost.Title(queue, amqpNames[queue])
+	}
+}
+
+func (a *app) printTrace(id string, t client.Timeline, title func(string) string) (err error) {
+	v := view.TraceOf(id, t)
+	notes := append(view.Gaps(t), traceReach(v))
 	if a.json() {
-		if err := printJSON(a.Out, v); err != nil {
-			return err
-		}
+		err = printJSON(a.Out, v)
 	} else if len(v.Events) > 0 {
-		rows := make([][]string, 0, len(v.Events))
-		for _, e := range v.Events {
-			rows = append(rows, []string{e.At, e.Kind, e.Queue, some(e.Index), some(e.Token), shortSession(e.Session), some(e.Consumer),
-				client.Taker(e.Taker).String(), e.Node, e.Detail})
-		}
-		if err := tableWithErrors(a.Out, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "HOLDER", "NODE", "DETAIL"}, rows, "DETAIL"); err != nil {
-			return err
-		}
-		if _, err := fmt.Fprintf(a.Out, "\n%s\n", traceReach(v)); err != nil {
-			return err
+		if err = printEvents(a.Out, t, v, title); err == nil {
+			_, err = fmt.Fprintf(a.Out, "\n%s\n", visible.Lines(strings.Join(notes, "\n")))
 		}
 	}
-	if len(v.Events) == 0 {
-		return fmt.Errorf("trace of %s: %w: %s", v.ID, errNotFound, traceReach(v))
+	if err == nil && len(v.Events) == 0 {
+		err = fmt.Errorf("trace of %s: %w in the queues that you may read: %s; to find an older message that still waits: %v",
+			remedy.Quote(id), errNotFound, strings.Join(notes, "; "), view.BrowseCommand(id))
 	}
-	return nil
+	return err
+}
+
+// printEvents prints a table. It has the columns about log and sessions only for a search by our own message ID.
+func printEvents(w io.Writer, t client.Timeline, v view.Trace, title func(string) string) error {
+	var rows [][]string
+	for i, e := range t.Events {
+		kind, internals := view.EventKind(e), make([]string, 5)
+		if e.Repeats > 0 {
+			kind += fmt.Sprintf(" ×%d", e.Repeats+1)
+		}
+		if t.ID.Index != 0 {
+			internals = []string{some(e.Index), some(e.Token), shortSession(v.Events[i].Session), some(e.Consumer), e.Node}
+		}
+		rows = append(rows, slices.Concat([]string{v.Events[i].At, kind, title(e.Queue)}, internals,
+			[]string{e.Message.String(), view.EventBy(e), view.EventText(e, title)}))
+	}
+	return tableWithErrors(w, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "NODE", "MESSAGE", "CLIENT", "DETAIL"}, rows, "DETAIL")
 }
 
 // traceReach returns which entries the trace covers.

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// traceScene runs commands as the user with a token.
+func traceScene(t *testing.T, n *doortest.Node, token string) func(code int, line string) string {
+	env := map[string]string{"FERRY_URL": n.NativeURL}
+	if token != "" {
+		env["FERRY_CREDENTIALS"] = n.Credentials(token)
+	}
+	return func(code int, line string) string {
+		t.Helper()
+		r := ferryContext(t.Context(), env, "", strings.Fields(line)...)
+		require.Equal(t, code, r.code, "%s: %s", line, r.err)
+		return r.out + r.err
+	}
+}
+
+func TestTraceFollowsASendersIDAcrossShardsAndDeaths(t *testing.T) {
+	t.Parallel()
+	n := doortest.Start(t)
+	want := traceScene(t, n, "")
+	for _, line := range []string{"shard create far", "shard assign far mails", "queue create mails", "queue create failed",
+		"exchange create dlx --type fanout", "exchange bind dlx failed", "queue create orders --dead-letter-exchange dlx",
+		"publish orders first --correlation-id 17", "publish mails second --header correlation-id=17", "publish mails third --correlation-id 2026-12-31"} {
+		want(ExitOK, line)
+	}
+	taken, err := n.Conn.Take(t.Context(), "orders", client.TakeOptions{})
+	require.NoError(t, err)
+	_, err = n.Conn.Settle(t.Context(), taken[0].Handle.Reject("no bank"))
+	require.NoError(t, err)
+	letters, err := n.Conn.Take(t.Context(), "failed", client.TakeOptions{Wait: time.Minute})
+	require.NoError(t, err)
+
+	const life = `(?s)published +orders.*rejected +orders.*no bank.*forwarded.*published +failed.*delivered +failed`
+	require.Regexp(t, life, want(ExitOK, "trace 17"))
+	require.Regexp(t, life, want(ExitOK, "trace "+letters[0].ID.String()))
+	require.Regexp(t, `published +mails`, want(ExitOK, "trace 17"))
+	require.Regexp(t, `published +mails`, want(ExitOK, "trace 2026-12-31"))
+	require.Regexp(t, `the whole log.*ferry message browse QUEUE --sender-id 18`, want(ExitNotFound, "trace 18"))
+	for _, flags := range []string{"--sender-id 17 --body", "--text eco"} {
+		out := want(ExitOK, "message browse mails "+flags)
+		require.Contains(t, out, "second")
+		require.NotContains(t, out, "third")
+	}
+}
+
+func TestTraceByASendersIDNeedsLookAndConsume(t *testing.T) {
+	t.Parallel()
+	n := doortest.StartSecure(t)
+	for _, queue := range []string{"secret", "open"} {
+		require.NoError(t, n.Conn.CreateQueue(t.Context(), queue, client.QueueSettings{}))
+	}
+	r, err := n.Conn.Publish(t.Context(), "secret", client.Message{CorrelationID: "order-17"})
+	require.NoError(t, err)
+	u := access.User{Name: "support"}
+	u.Look, u.Consume = []string{access.All}, []string{"open"}
+	want := traceScene(t, n, n.AddUser(&u))
+	want(ExitNotFound, "trace order-17")
+	require.Contains(t, want(ExitOK, fmt.Sprint("trace ", r.ID)), "secret")
+
+	for _, way := range [][2]string{{"secret", "open"}, {"open", "secret"}} {
+		_, err = n.Conn.MoveMessages(t.Context(), way[0], client.Move{To: way[1]}, client.MessageRef{ID: r.ID})
+		require.NoError(t, err)
+	}
+	require.Regexp(t, `(?s)published +open.*moved +open.*to \(hidden\)`, want(ExitOK, "trace order-17"))
+	require.NotContains(t, want(ExitOK, "trace order-17 -o json"), "secret")
+}
