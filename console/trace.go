@@ -2,9 +2,11 @@ package console
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
 	views "github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -17,8 +19,9 @@ const queuesToSearch = 20
 // timeline is the data of the template "timeline".
 type timeline struct {
 	client.Timeline
-	Rows []eventRow
-	Gaps []string
+	Rows    []eventRow
+	Gaps    []string
+	Holding []string // queues that a message has not left
 }
 
 type eventRow struct {
@@ -29,13 +32,10 @@ type eventRow struct {
 }
 
 func (c *caller) timelineOf(t client.Timeline) timeline {
-	last := map[client.MessageID]string{}
-	for _, e := range t.Events {
-		last[e.Message] = queueAfter(e)
-	}
-	d := timeline{Timeline: t, Gaps: views.Gaps(t)}
-	for _, e := range t.Events {
-		row := eventRow{TraceEvent: e, By: views.EventBy(e), Text: views.EventText(e, c.title), Path: messagePath(last[e.Message], e.Message.String())}
+	last, holding := whereabouts(t.Events)
+	d := timeline{Timeline: t, Gaps: views.Gaps(t), Holding: holding}
+	for i, e := range t.Events {
+		row := eventRow{TraceEvent: e, By: views.EventBy(e), Text: views.EventText(e, c.title), Path: messagePath(last[i], e.Message.String())}
 		switch e.Kind {
 		case api.TraceNacked, api.TraceRejected, api.TraceExpiredLease, api.TraceDead, api.TraceParked, api.TraceDropped, api.TraceMissed:
 			row.Failed = true
@@ -44,6 +44,39 @@ func (c *caller) timelineOf(t client.Timeline) timeline {
 		d.Rows = append(d.Rows, row)
 	}
 	return d
+}
+
+// whereabouts returns the last queue of each event's message, and the queues that a message has not left.
+// The copies from an exchange or topic have one ID, so it follows each copy by its queue.
+func whereabouts(events []client.TraceEvent) (last, holding []string) {
+	type place struct {
+		message client.MessageID
+		queue   string
+	}
+	last, ends := make([]string, len(events)), map[place]string{}
+	for i, e := range slices.Backward(events) {
+		if e.Kind == api.TraceDuplicate { // the original stays where it is
+			continue
+		}
+		end, goesOn := ends[place{e.Message, queueAfter(e)}]
+		if !goesOn {
+			if end = queueAfter(e); end != "" && !isFinal(e) {
+				holding = append(holding, end)
+			}
+		}
+		last[i], ends[place{e.Message, e.Queue}] = end, end
+	}
+	slices.Sort(holding)
+	return last, slices.Compact(holding)
+}
+
+// isFinal reports whether a message is gone, or out of the user's sight, if this is its last event.
+func isFinal(e client.TraceEvent) bool {
+	switch e.Kind {
+	case api.TraceAcked, api.TraceRejected, api.TraceExpired, api.TraceDeleted, api.TracePurged, api.TraceReplaced, api.TraceMissed:
+		return true
+	}
+	return e.Kind == api.TraceMoved && e.Detail == api.HiddenName
 }
 
 // queueAfter returns the queue that may have a message after an event, or "".
@@ -62,6 +95,7 @@ func queueAfter(e client.TraceEvent) string {
 type traceData struct {
 	ID       string
 	Timeline timeline
+	Findings []finding.Finding // of Timeline.Holding
 	Mistake  string
 	Queues   []string // with messages, which the user may search
 	Browse   *remedy.Command
@@ -90,6 +124,10 @@ func (c *caller) trace(r *http.Request) (view, error) {
 		return v.withMistake(&d.Mistake, err)
 	}
 	if d.Timeline, d.Browse = c.timelineOf(t), views.BrowseCommand(d.ID); len(t.Events) > 0 {
+		if s, err := c.sampler.await(r.Context()); err == nil {
+			elsewhere := func(f finding.Finding) bool { return !slices.Contains(d.Timeline.Holding, f.Queue()) }
+			d.Findings = finding.Rank(slices.DeleteFunc(slices.Clone(s.found), elsewhere))
+		}
 		return v, nil
 	}
 	for q, err := range conn.Queues(r.Context(), "", client.MissingShards(new([]string))) {
