@@ -13,7 +13,7 @@ python=/usr/bin/python3 # the one that has Debian's packages
 for module in boto3 celery pika pycurl flake8 mypy; do
 	need "python3-$module" $python -c "import $module"
 done
-for program in curl haproxy jq openssl shellcheck; do
+for program in chromium curl haproxy jq openssl shellcheck; do
 	need $program command -v $program
 done
 need iproute2 command -v ip

@@ -2,6 +2,8 @@ package doors
 
 import (
 	"fmt"
+	"html"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,7 +20,7 @@ import (
 )
 
 // TestTutorial does what a reader of docs/guides/tutorial.md does, with free ports and Debian's pika: it saves
-// the files, and types the commands into one shell.
+// the files, types the commands into one shell, and opens the links in a browser.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../docs/guides/tutorial.md")
@@ -27,31 +29,60 @@ func TestTutorial(t *testing.T) {
 	for _, file := range regexp.MustCompile("(?s)Save this as `(\\S+)`:\n\n```\\w+\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, file[1]), []byte(file[2]), 0o600))
 	}
-	blocks := regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(page, -1)
-	require.Greater(t, len(blocks), 8, "the commands were not found")
+	// A block of text after a link is what that page shows.
+	blocks := regexp.MustCompile("(?s)(?:```console|<(http://\\S+)>[^\n]*\n\n```text)\n(.*?)```").FindAllStringSubmatch(page, -1)
+	require.Greater(t, len(blocks), 12, "the commands were not found")
 
 	shell := openTerminal(t, dir)
-	for _, block := range blocks {
-		var commands, output string
-		for line := range strings.Lines(block[1]) {
-			if command, ok := strings.CutPrefix(line, "$ "); ok {
-				commands += command
-			} else { // the output of other programs may come in between
-				output += strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(line)), "…", ".*") + "(?s:.*)"
-			}
+	var links []string
+	for i, block := range blocks {
+		if i == len(blocks)-1 { // before the nodes are stopped
+			require.Len(t, links, 2, "the flow and the timeline")
+			orderWithMarkup(t, shell, strings.TrimSuffix(links[0], "flow"))
 		}
-		// A reader is slower than this test, so commands that only look may be repeated.
-		looks := strings.HasPrefix(commands, "ferry message browse ") || strings.HasPrefix(commands, "wc ")
-		want, from := regexp.MustCompile(output), len(shell.output())
-		shell.run(t, commands)
-		for end := time.Now().Add(patience); !want.MatchString(shell.output()[from:]); time.Sleep(poll) {
-			require.True(t, time.Now().Before(end), "the output differs from\n%s", block[1])
-			if looks {
-				shell.run(t, commands)
-			}
+		if link := block[1]; link != "" {
+			links = append(links, link)
+			awaitPage(t, link, block[2])
+		} else {
+			shell.follow(t, block[2])
 		}
 	}
 	require.NotContains(t, shell.output(), "Traceback")
+}
+
+// orderWithMarkup runs a copy of the shop whose queue, connection and order have markup in their names.
+func orderWithMarkup(t *testing.T, shell *terminal, console string) {
+	shell.run(t, `sed -e 's/"orders"/"<b>queue"/; s/sys.argv\[1\]}  /"<i>client"}  /' \
+		-e 's/step(channel)/channel.queue_declare("<b>queue"); &/' shop.py >markup.py
+		python3 markup.py order '"><u>order'`)
+	awaitPage(t, console+"flow", "<b>queue\n1 message")
+	awaitPage(t, console+"trace?find="+url.QueryEscape(`"><u>order`), "published … <b>queue … <i>client\n<u>order")
+}
+
+// awaitPage loads a page in Chromium until its text has the lines of an example.
+func awaitPage(t *testing.T, link, example string) {
+	t.Helper()
+	tags := regexp.MustCompile(`<(?:"[^"]*"|[^">])*>`)
+	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
+		browser := start(t, nil, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+			"--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--dump-dom", link)
+		require.NoError(t, browser.wait(t))
+		_, page, _ := strings.Cut(browser.output(), "</header>")
+		text := strings.Join(strings.Fields(html.UnescapeString(tags.ReplaceAllString(page, " "))), " ")
+		if patternOf(example).MatchString(text) {
+			return
+		}
+		require.True(t, time.Now().Before(end), "%s shows\n%s\ninstead of\n%s", link, text, example)
+	}
+}
+
+// patternOf matches the lines of an example in their order. Other output may come in between.
+func patternOf(example string) *regexp.Regexp {
+	var pattern string
+	for line := range strings.Lines(example) {
+		pattern += regexp.QuoteMeta(strings.TrimSpace(line)) + "(?s:.*)"
+	}
+	return regexp.MustCompile(regexp.MustCompile(" *… *").ReplaceAllString(pattern, ".*"))
 }
 
 // withFreePorts replaces the ports from 7700 to 7799 in a text.
@@ -99,4 +130,27 @@ func (s *terminal) run(t *testing.T, commands string) {
 	_, err := fmt.Fprintf(s.keyboard, "%s\necho '%s'\n", commands, prompt)
 	require.NoError(t, err)
 	s.await(t, prompt)
+}
+
+// follow types the commands of an example, and waits for its output.
+func (s *terminal) follow(t *testing.T, example string) {
+	t.Helper()
+	var commands, output string
+	for line := range strings.Lines(example) {
+		if command, ok := strings.CutPrefix(line, "$ "); ok {
+			commands += command
+		} else {
+			output += line
+		}
+	}
+	// A reader is slower than this test, so commands that only look may be repeated.
+	looks := regexp.MustCompile("^(ferry message browse|ferry trace|wc) ").MatchString(commands)
+	want, from := patternOf(output), len(s.output())
+	s.run(t, commands)
+	for end := time.Now().Add(patience); !want.MatchString(s.output()[from:]); time.Sleep(poll) {
+		require.True(t, time.Now().Before(end), "the output differs from\n%s", example)
+		if looks {
+			s.run(t, commands)
+		}
+	}
 }
