@@ -131,7 +131,7 @@ func (s *sample) queue(name string) *status.Queue {
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
 	if was := s.queue(q.Name); was != nil && was.Incarnation == q.Incarnation {
-		q.In, q.Out, q.Rated, q.Stuck, q.HeldUp, q.Looping = was.In, was.Out, was.Rated, was.Stuck, was.HeldUp, was.Looping
+		q.In, q.Out, q.Left, q.Rated, q.Stuck, q.HeldUp, q.Looping = was.In, was.Out, was.Left, was.Rated, was.Stuck, was.HeldUp, was.Looping
 	}
 	return q
 }
@@ -443,7 +443,9 @@ func (s *sampler) add(last, next *sample) {
 		if before != nil && before.Incarnation == q.Incarnation && next.at.After(last.at) {
 			seconds := float32(next.at.Sub(last.at).Seconds())
 			q.In, q.Out = float32(less(q.Published, before.Published))/seconds, float32(less(q.Acked, before.Acked))/seconds
-			q.Rated = true
+			// The counters of the other ways out overlap, so the backlog tells how many messages have left.
+			left := less(status.Queue{QueueInfo: before}.Backlog()+less(q.Published, before.Published), q.Backlog())
+			q.Left, q.Rated = max(q.Out, float32(left)/seconds), true
 		}
 		next.totals.add(*q)
 		s.finder.Note(q.QueueInfo, before, next.at)

@@ -103,3 +103,11 @@ func TestManyQueuesAreReadLessOftenUntilAVisitorComes(t *testing.T) {
 		require.Zero(t, slept(4000))
 	})
 }
+
+func TestEachMessageThatLeavesIsCountedOnce(t *testing.T) {
+	last := sampleOf(time.Unix(0, 0), client.QueueInfo{Name: "a", Published: 20, Ready: 20})
+	next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "a", Published: 30, Ready: 10, Acked: 5, Expired: 10, Dead: 10, Purged: 5})
+	newSampler(nil, "").add(last, next)
+	q := next.measure(next.queues[0].QueueInfo)
+	require.Equal(t, []float32{2, 1, 4}, []float32{q.In, q.Out, q.Left})
+}

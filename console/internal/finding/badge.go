@@ -7,7 +7,7 @@ import (
 )
 
 // badges name the findings whose harm alone would say too little.
-var badges = map[kind]string{grows: "backlog grows", old: "old messages", died: "messages died", dead: "dead letters", full: "near its limit"}
+var badges = map[kind]string{grows: "backlog grows", old: "old messages", dead: "dead letters", full: "near its limit"}
 
 // Queue returns the native name of the queue that the finding is about, or "".
 func (f Finding) Queue() string { return f.queue }
@@ -21,5 +21,5 @@ func (f Finding) Badge(q status.Queue) status.State {
 	if f.Harm == Lost {
 		harm.Text = "messages lost"
 	}
-	return status.State{Text: cmp.Or(badges[f.kind], harm.Text), Class: cmp.Or(harm.Class, status.Notice)}
+	return status.State{Text: cmp.Or(f.badge, badges[f.kind], harm.Text), Class: cmp.Or(harm.Class, status.Notice)}
 }

@@ -60,6 +60,7 @@ type Finding struct {
 	kind     kind
 	queue    string // its native name, if the finding is about a queue
 	subject  string // the name of its queue, schedule, node or shard, safe to show
+	badge    string // replaces the badge of its kind
 	messages uint64 // that it concerns
 }
 
@@ -89,7 +90,7 @@ func Rank(all []Finding) (ranked []Finding) {
 	}
 	equal := map[key][]Finding{}
 	all = slices.Clone(all)
-	slices.SortStableFunc(all, byHarm)
+	slices.SortStableFunc(all, ByHarm)
 	for _, f := range all {
 		equal[key{f.Harm, f.kind}] = append(equal[key{f.Harm, f.kind}], f)
 	}
@@ -102,11 +103,12 @@ func Rank(all []Finding) (ranked []Finding) {
 			delete(equal, key{f.Harm, f.kind})
 		}
 	}
-	slices.SortStableFunc(ranked, byHarm)
+	slices.SortStableFunc(ranked, ByHarm)
 	return ranked
 }
 
-func byHarm(a, b Finding) int {
+// ByHarm sorts the most harmful finding first.
+func ByHarm(a, b Finding) int {
 	return cmp.Or(cmp.Compare(a.Harm, b.Harm), cmp.Compare(b.messages, a.messages))
 }
 

@@ -101,6 +101,7 @@ func TestLossesAreFindingsForAWhile(t *testing.T) {
 	all := find(t, &f, first, sampleOf(start.Add(time.Minute), q))
 	require.Equal(t, []string{"The subscription “a” has missed 3 messages", "“a” was full, and has pushed out 2 messages", "Messages of “a” have died"}, titles(all))
 	require.Equal(t, "They go to “failed”.", all[2].Detail)
+	require.Equal(t, "1 died", all[2].Badge(first.Queues[0]).Text)
 	same := sampleOf(start, q)
 	require.Len(t, find(t, &f, same, sampleOf(start.Add(2*lossShown), q)), 1)
 	require.Empty(t, find(t, &f, same, sampleOf(start.Add(2*missedShown), q)))
@@ -234,4 +235,40 @@ func TestAStuckConsumerIsFoundInAVhost(t *testing.T) {
 	found := markStuck(s, []Finding{stuckConsumer(client.ConsumerInfo{}, s.Queues[0], time.Hour)})
 	require.Len(t, found, 1)
 	require.Contains(t, found[0].Title, "A consumer of “videos” in vhost “shop” has held")
+}
+
+func TestOnlyADelayQueueNeedsNoConsumer(t *testing.T) {
+	for name, c := range map[string]struct {
+		ttl   time.Duration
+		q     client.QueueInfo
+		found bool
+	}{
+		"new delay queue":          {time.Second, client.QueueInfo{}, false},
+		"TTL of each message":      {0, client.QueueInfo{Expired: 3, Dead: 3}, false},
+		"an operator has looked":   {time.Second, client.QueueInfo{Delivered: 1, Taken: 1}, false},
+		"no TTL":                   {0, client.QueueInfo{}, true},
+		"workers never came":       {time.Hour, client.QueueInfo{}, true},
+		"workers are gone":         {time.Hour, client.QueueInfo{Delivered: 1, Expired: 3}, true},
+		"polling workers are gone": {time.Second, client.QueueInfo{Delivered: 1, Taken: 1, Acked: 1}, true},
+	} {
+		q := c.q
+		q.Name, q.Ready, q.DeadLetterTarget, q.Settings = "a", 5, "b", client.QueueSettings{TTL: c.ttl, ExpiredDead: true}
+		s := sampleOf(start, q)
+		require.Equal(t, c.found, len(find(t, &Finder{}, sampleOf(start, client.QueueInfo{Name: "a"}), s)) > 0, name)
+		require.Equal(t, c.found, stands(s.Queues[0]), name)
+	}
+}
+
+func TestGrowthIsMeasuredAgainstTheRateOfTheQueue(t *testing.T) {
+	for i, c := range []struct {
+		q        client.QueueInfo
+		out      float32
+		findings int
+	}{
+		{client.QueueInfo{Ready: 945}, 16, 1}, {client.QueueInfo{Ready: 945}, 500, 0}, {client.QueueInfo{Ready: 1000}, 500, 1},
+		{client.QueueInfo{Ready: 50}, 1, 0}, {client.QueueInfo{Scheduled: 945}, 1, 0}, {client.QueueInfo{Retrying: 100}, 0, 1},
+	} {
+		q := status.Queue{QueueInfo: &c.q, In: c.out + 100, Out: c.out, Left: c.out}
+		require.Len(t, slowness(q, &Sample{Grown: func(string) float32 { return float32(q.Backlog()) }}), c.findings, i)
+	}
 }

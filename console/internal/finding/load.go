@@ -12,8 +12,11 @@ import (
 )
 
 const (
-	oldAge    = 10 * time.Minute
-	growthMin = 1000 // messages by which a backlog has to grow to be a finding
+	oldAge = 10 * time.Minute
+
+	// A backlog is a finding if it has grown by the messages that leave in growthSeconds, within these bounds.
+	growthSeconds        = 20
+	growthMin, growthMax = 100, 1000
 )
 
 var (
@@ -53,11 +56,16 @@ func (f *Finding) adviseOn(q status.Queue, l api.QueueLimit) {
 
 // slowness returns the finding about a queue that delivers, but too slowly.
 func slowness(q status.Queue, s *Sample) []Finding {
+	failing := q.Retrying > q.Ready && q.State() == status.Works
 	switch {
-	case q.Out > 0 && q.In > q.Out && s.Grown(q.Name) >= growthMin:
+	case (q.Out > 0 || failing) && q.In > q.Left && q.Backlog()-q.Scheduled >= growthMin &&
+		s.Grown(q.Name) >= min(max(growthSeconds*q.Left, growthMin), growthMax):
 		f := about(q, Notice, grows, q.Backlog())
-		f.Title, f.Aside = q.Title()+" grows", fmt.Sprintf("%s a second come in, and %s go out", words.Rate(q.In), words.Rate(q.Out))
+		f.Title, f.Aside = q.Title()+" grows", fmt.Sprintf("%s a second come in, and %s go out", words.Rate(q.In), words.Rate(q.Left))
 		f.Remedy, f.Command = "Start more consumers, or let each handle more messages at once.", remedy.Ferry("consumer list", q.Name)
+		if failing {
+			f.Remedy, f.Command = "Its messages fail, and wait for a retry. Repair what the handlers need.", remedy.Ferry("explain", q.Name)
+		}
 		return []Finding{f}
 	case q.Out > 0 && q.Age > oldAge:
 		f := about(q, Notice, old, q.Backlog())

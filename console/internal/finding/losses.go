@@ -130,11 +130,12 @@ func deadLetters(q status.Queue, s *Sample) Finding {
 // recentDeaths returns the finding about a queue that does not keep its new dead letters. A program may have
 // consumed them, so that no other finding shows them.
 func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
-	if r.count == 0 {
+	if r.count == 0 || q.IsDelayQueue() {
 		return nil
 	}
 	f := about(q, Notice, died, 0)
-	f.Title, f.Aside = "Messages of "+q.Title()+" have died", "the last "+words.Ago(s.At.Sub(r.last))
+	f.badge = words.Count(r.count) + " died"
+	f.Title, f.Aside = "Messages of "+q.Title()+" have died", words.Count(r.count)+" lately, the last "+words.Ago(s.At.Sub(r.last))
 	f.Command = remedy.Ferry("dlq list", q.Name)
 	switch letters, seen := s.queue(q.DeadLetter); {
 	case q.DeadLetterTarget != "":

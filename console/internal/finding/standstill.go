@@ -79,7 +79,8 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 // counts as working, unless its counts show a cause.
 func stands(q status.Queue) bool {
 	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
-	return !q.IsDeadLetters() && q.State() != status.HasLetters && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
+	needsNoConsumer := q.IsDeadLetters() || q.State() == status.HasLetters || q.IsDelayQueue() && q.Parked == 0 && !q.Paused
+	return !needsNoConsumer && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
 }
 
 // causesInCounts returns the cause that the counts of a queue show, or none.

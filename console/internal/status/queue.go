@@ -30,7 +30,7 @@ const (
 var (
 	Paused       = State{"paused", Blocked}
 	BreakerOpen  = State{"breaker open", Blocked}
-	BreakerTests = State{"breaker tests", Notice}
+	HalfOpen     = State{"breaker half-open", Notice}
 	GroupsParked = State{"groups parked", Blocked}
 	NoConsumer   = State{"no consumer", Blocked}
 	HasLetters   = State{"dead letters", Blocked}
@@ -46,7 +46,8 @@ var (
 type Queue struct {
 	*client.QueueInfo
 	In, Out float32       // messages a second that are published and acked
-	Rated   bool          // In and Out are known, which takes two samples
+	Left    float32       // messages a second that leave in any way: also dead, expired or deleted
+	Rated   bool          // the rates are known, which takes two samples
 	Age     time.Duration // of the oldest ready message; 0 if there is none
 	Stuck   bool          // a consumer has held one of its messages for long
 	Looping bool          // its messages keep returning without backoff
@@ -69,6 +70,16 @@ func (q Queue) Letters() uint64 { return letters.Count(q.QueueInfo) }
 
 // KeepsLetters reports whether its dead letters stay in its dead-letter queue.
 func (q Queue) KeepsLetters() bool { return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set }
+
+// shortTTL is the longest TTL that shows a delay queue before a message has expired in it.
+const shortTTL = 10 * time.Minute
+
+// IsDelayQueue reports whether its messages only wait to expire and be forwarded, as in a retry loop. A work
+// queue can have the same settings, so a queue that has ever had a worker is none.
+func (q Queue) IsDelayQueue() bool {
+	hadWorker := q.Consumers > 0 || q.Acked > 0 || q.Delivered > q.Taken
+	return !hadWorker && !q.KeepsLetters() && q.Settings.ExpiredDead && (q.Expired > 0 || q.Settings.TTL > 0 && q.Settings.TTL <= shortTTL)
+}
 
 // Title returns its name for a sentence, safe to show.
 func (q Queue) Title() string { return q.names().Title(q.Name) }
@@ -104,12 +115,12 @@ func (q Queue) State() State {
 	case q.Breaker.State == client.BreakerOpen:
 		return BreakerOpen
 	case q.Breaker.State == client.BreakerHalfOpen:
-		return BreakerTests
+		return HalfOpen
 	case q.Looping:
 		return Looping
 	case q.GroupsParked > 0:
 		return GroupsParked
-	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled:
+	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled && !q.IsDelayQueue():
 		if q.Ready <= q.ForwardedLetters {
 			return HasLetters
 		}
