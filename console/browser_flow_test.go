@@ -43,6 +43,11 @@ func TestFlowInABrowser(t *testing.T) {
 	b.checkLooks("flow", func(look string) {
 		require.Empty(t, b.eval(`every(".flow text").filter(e => e.getComputedTextLength() > e.parentNode.width.baseVal.value).map(e => e.textContent)`), "clipped, %s", look)
 	})
+	b.do(chromedp.EmulateViewport(390, 800))
+	scrolled := b.eval(`every("#flow").map(e => String(e.scrollLeft = 200))`)
+	publish(t, conn, shop.Map("orders"), 1, "an order")
+	b.waitFor("#flow", "4 messages")
+	require.Equal(t, scrolled, b.eval(`every("#flow").map(e => String(e.scrollLeft))`), "an update keeps the scroll position")
 	b.do(chromedp.EmulateViewport(1280, 900), chromedp.Click(".box.marked"), chromedp.WaitVisible("#tiles"))
 	require.Equal(t, []string{"/console/queues/vhost.shop.orders"}, b.eval("[location.pathname]"))
 }

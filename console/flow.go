@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/console/internal/finding"
 	"github.com/ferrymq/ferrymq/console/internal/flow"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
@@ -38,9 +38,9 @@ func (c *caller) flow(r *http.Request) (view, error) {
 	query, w := r.URL.Query(), c.sampler.wiring.get()
 	d := flowData{Asked: flow.Scope{Vhost: vhost.Name(query.Get("vhost")), Queue: query.Get("queue")}, Reading: w == nil, Lacks: s.missing}
 	if w != nil {
-		complete := s.seesAll && w.err == nil && len(s.missing)+len(w.missing) == 0
+		d.Failure, d.Lacks = w.err, slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.missing, w.missing))))
+		complete := s.seesAll && w.err == nil && len(d.Lacks) == 0
 		d.Picture = flow.Draw(&flow.Scene{Wiring: w.Wiring, Queues: s.queues, Findings: s.found, Complete: complete}, d.Asked)
-		d.Findings, d.Failure = finding.Rank(d.Findings), w.err
 	}
 	return view{Page: "flow", Title: "Flow", Live: true, Data: d}, nil
 }

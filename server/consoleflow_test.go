@@ -42,4 +42,7 @@ func TestFlowShowsEachUserOnlyTheirPart(t *testing.T) {
 	require.Contains(t, page, "(hidden)")
 	require.NotRegexp(t, "secret|does not exist|incomplete|<b>shop.events", page)
 	require.Contains(t, shop.want(http.StatusOK, "/console/flow?queue=secret-queue"), "You see no queue with this name")
+
+	page = n.logIn(n.addUser(&access.User{Name: "worker", Consume: []string{"shop.orders"}, Publish: []string{"shop.events"}})).waitFor("/console/flow", ">shop.orders</text>")
+	require.NotRegexp(t, "secret|does not exist|incomplete|no bindings", page)
 }

@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -53,13 +55,17 @@ func randomScene(seed uint64) *Scene {
 	r, s := rand.New(rand.NewPCG(seed, 0)), &Scene{Complete: true}
 	queues, exchanges := 1+r.IntN(60), 1+r.IntN(12)
 	x := func() string { return fmt.Sprint("x", r.IntN(exchanges)) }
-	q := func() string { return fmt.Sprint("q", r.IntN(queues)) }
 	word := func() string {
 		return strings.Repeat([]string{"a", "注文", "👩‍👧", "\n"}[r.IntN(4)], r.IntN(40))
 	}
+	var names []string
 	for i := range queues {
-		info := s.addQueue(fmt.Sprint("q", i))
-		info.AMQPName, info.Rules.Owned = word(), r.IntN(6) == 0
+		names = append(names, fmt.Sprint("q", i, word()))
+	}
+	q := func() string { return vhost.Default.Map(names[r.IntN(queues)]) }
+	for _, name := range names {
+		info := s.addQueue(vhost.Default.Map(name))
+		info.AMQPName, info.Rules.Owned = name, r.IntN(6) == 0
 		switch r.IntN(8) {
 		case 0, 1:
 			info.Rules.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: x(), HasKey: true, Key: word()}
@@ -216,4 +222,52 @@ func TestArrowsAreBounded(t *testing.T) {
 		s.bind(client.Binding{Source: fmt.Sprint(i / nodesMax), Destination: fmt.Sprint(i % nodesMax), ToExchange: true})
 	}
 	require.Equal(t, nodesMax*nodesMax-edgesMax, s.draw(Scope{}).Excess)
+}
+
+func (p Picture) texts() (all []string) {
+	add := func(texts ...Text) {
+		for _, x := range texts {
+			all = append(all, x.Text)
+		}
+	}
+	for _, g := range p.Groups {
+		for _, b := range g.Boxes {
+			if add(b.Texts...); b.Badge != nil {
+				add(*b.Badge)
+			}
+		}
+		for _, a := range g.Arrows {
+			add(a.Texts...)
+		}
+	}
+	return all
+}
+
+func TestOnlyVeryLongNamesAreCutAndEverywhereAlike(t *testing.T) {
+	for length := 1; length < 2*charactersMax; length++ {
+		s, name := &Scene{}, strings.Repeat("n", length)
+		s.addQueue(name, "x").Rules.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: name, HasKey: true, Key: name}
+		s.work()
+		texts, want := s.draw(Scope{}).texts(), short(name)
+		require.Equal(t, length <= charactersMax, want == name)
+		require.Subset(t, texts, []string{"key " + want, "in 123k/s · out 0/s"})
+		require.Len(t, slices.DeleteFunc(texts, func(x string) bool { return x != want }), 3, "queue, exchange and binding")
+	}
+}
+
+func TestThePictureSaysWhereMessagesEnd(t *testing.T) {
+	s := &Scene{Wiring: Wiring{Exchanges: []client.ExchangeInfo{{Name: "unbound"}}}}
+	s.addQueue("drains")
+	s.Queues[0].Out = 1
+	s.addQueue("polled").Polled = true
+	require.Subset(t, s.draw(Scope{}).texts(), []string{"no bindings", "consumer just left", "polling clients"})
+}
+
+func TestFindingsOfTheClusterAreInEveryPicture(t *testing.T) {
+	s := &Scene{Findings: []finding.Finding{{Harm: finding.Degraded}, {Harm: finding.Critical}}}
+	s.addQueue("orders")
+	p := s.draw(Scope{Queue: " orders "})
+	require.NotEmpty(t, p.Groups)
+	require.Equal(t, s.Findings[1:], p.Critical)
+	require.Equal(t, s.Findings[:1], p.Findings)
 }

@@ -54,6 +54,7 @@ type node struct {
 	info    any            // a pointer into the Wiring; nil for a queue, and if only the name is known
 	queues  []status.Queue // one, or those that are folded
 	in, out []*edge
+	width   int // of its box; the cell of a queue is wider
 	omitted int // edges that are not in the picture
 	cell
 }
@@ -163,13 +164,11 @@ func (g *graph) addQueues(s *Scene, focus string) {
 			} else {
 				n = g.node(queue, q.Name)
 			}
-			n.name, n.queues = nameOf(q), append(n.queues, q)
+			n.name, n.queues = q.Label(), append(n.queues, q)
 		}
 		g.ofQueue[q.Name] = n
 	}
 }
-
-func nameOf(q status.Queue) string { return cmp.Or(q.AMQPName, vhost.Original(q.Name, nil)) }
 
 func isTemporary(q status.Queue) bool {
 	var o client.QueueOptions

@@ -14,23 +14,22 @@ import (
 
 // Sizes are in pixels.
 const (
-	pageWidth = 1310 // single queues stand side by side up to this width
+	pageWidth = 1230 // single queues stand side by side up to this width
 	margin    = 18
 	rowGap    = 18
 	groupGap  = 24
-	bendWidth = 44 // between two columns
+	bendWidth = 36 // between two columns
 	turnWidth = 24 // for an edge that turns back
 
-	queueWidth, queueHeight = 220, 68
-	sideGap, sideWidth      = 28, 156 // the boxes beside a queue
-	hubWidthMin, hubHeight  = 150, 46 // any other node
+	queueWidth, queueHeight = 186, 68 // a long name makes a box wider
+	sideGap, sideWidth      = 20, 146 // the boxes beside a queue
+	hubWidthMin, hubHeight  = 120, 46 // any other node
 	deadPort                = 55      // where dead letters leave a queue
 
 	lineHeight    = 15
 	portGap       = 5
 	labelLinesMax = 3
 	labelWidthMin = 60
-	labelWidthMax = 176
 
 	sweeps = 4
 )
@@ -179,15 +178,29 @@ func (g *group) add(c *cell) *cell {
 // fillColumns makes the cells and their ties. Dead letters with one target share their passages.
 func (g *group) fillColumns() {
 	for _, n := range g.nodes {
-		n.W, n.H, n.late = queueWidth+sideGap+sideWidth, queueHeight, n.kind == folded
+		n.width, n.H, n.late = queueWidth, queueHeight, n.kind == folded
 		if n.queues == nil {
-			n.W, n.H = min(max(widthOf(n.name, nameCell)+2*padding, hubWidthMin), queueWidth), hubHeight
+			n.width, n.H = max(hubWidthMin, widthOf(short(n.note()), labelCell)+2*padding), hubHeight
+		}
+		if !n.late {
+			n.width = max(n.width, widthOf(short(n.name), nameCell)+2*padding)
 		}
 		if n.omitted > 0 {
-			n.W, n.H = max(n.W, queueWidth), n.H+lineHeight
+			n.width, n.H = max(n.width, queueWidth), n.H+lineHeight
 		}
 		n.assignPorts()
 		g.add(&n.cell)
+	}
+	for _, n := range g.nodes {
+		for _, m := range g.nodes { // the queues of a column have one width
+			if n.queues != nil && m.queues != nil && n.column == m.column {
+				n.width = max(n.width, m.width)
+			}
+		}
+		if n.W = n.width; n.queues != nil {
+			why, key := n.letterLabels()
+			n.W += max(sideGap+sideWidth, padding+widthOf(why, labelCell), padding+widthOf(key, labelCell))
+		}
 	}
 	type passage struct {
 		ends
@@ -253,8 +266,8 @@ func (g *group) placeRows() {
 			c.stack(func(c *cell) []tie { return c.before })
 		}
 	}
-	for _, c := range slices.Backward(g.columns) { // what lies between queues faces its targets
-		if !slices.ContainsFunc(c.lasting(), func(x *cell) bool { return x.W > queueWidth }) {
+	for i, c := range slices.Backward(g.columns) { // what lies between queues faces its targets
+		if !slices.ContainsFunc(g.nodes, func(n *node) bool { return n.column == i && n.kind == queue }) {
 			c.stack(func(c *cell) []tie { return c.after })
 		}
 	}
@@ -358,7 +371,7 @@ func (g *group) placeColumns() {
 		*width = max(*width, padding+last(e.kind == route)*labelWidthMin)
 		for _, line := range e.label() {
 			if !e.to.late {
-				*width = max(*width, min(widthOf(line, labelCell), labelWidthMax)+padding)
+				*width = max(*width, widthOf(short(line), labelCell)+padding)
 			}
 		}
 		if e.back() {

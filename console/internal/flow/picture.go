@@ -26,7 +26,8 @@ const (
 	nameCell, labelCell = 7.3, 6.7
 	padding             = 12
 	headingHeight       = 32
-	listedMax           = 20 // names in a tooltip, and queues in Picture.Elsewhere
+	charactersMax       = 44 // of a name or key
+	listedMax           = 20 // names in a tooltip, and findings in Picture.Elsewhere
 )
 
 // Scene is all that a user sees.
@@ -52,8 +53,9 @@ type Picture struct {
 	Groups        []Group
 	Excess        int // arrows between its boxes that are left out
 	Vhosts        []vhost.Name
-	Findings      []finding.Finding // of its queues
-	Elsewhere     []status.Queue    // some queues with findings that it does not show
+	Critical      []finding.Finding // of the cluster
+	Findings      []finding.Finding // of its queues, and the others that are about no queue
+	Elsewhere     []finding.Finding // the worst of the queues that it does not show
 }
 
 // Group has connected boxes. Their places are relative to its own.
@@ -89,22 +91,21 @@ func Draw(s *Scene, scope Scope) (p Picture) {
 	g := newGraph(s, focus)
 	nodes := p.choose(g, scope, g.ofQueue[focus])
 	p.Excess = detach(nodes)
-	d := drawing{Scene: s, worst: map[string]finding.Finding{}, programs: map[*node][]string{}}
+	d := drawing{Scene: s, findings: map[string][]finding.Finding{}, programs: map[*node][]string{}}
 	if p.Queue != "" && len(nodes) > 0 {
 		d.focus = nodes[0]
 	}
-	for _, f := range s.Findings {
+	for _, f := range slices.SortedStableFunc(slices.Values(s.Findings), finding.ByHarm) {
 		switch n := g.ofQueue[f.Queue()]; {
-		case n == nil:
-		case slices.Contains(nodes, n):
-			if old, ok := d.worst[f.Queue()]; !ok || f.Harm < old.Harm {
-				d.worst[f.Queue()] = f
-			}
-			p.Findings = append(p.Findings, f)
-		case len(p.Elsewhere) < listedMax && n.kind == queue && !slices.Contains(p.Elsewhere, n.queues[0]):
-			p.Elsewhere = append(p.Elsewhere, n.queues[0])
+		case f.Harm == finding.Critical:
+			p.Critical = append(p.Critical, f)
+		case n == nil || slices.Contains(nodes, n):
+			d.findings[f.Queue()], p.Findings = append(d.findings[f.Queue()], f), append(p.Findings, f)
+		case len(p.Elsewhere) < listedMax:
+			p.Elsewhere = append(p.Elsewhere, f)
 		}
 	}
+	p.Critical, p.Findings = finding.Rank(p.Critical), finding.Rank(p.Findings)
 	for _, c := range s.Consumers {
 		if n := g.ofQueue[c.Queue]; c.Name != "" && c.Node != "" && !strings.HasSuffix(c.Queue, api.DeadLetterSuffix) {
 			d.programs[n] = append(d.programs[n], c.Name)
@@ -125,7 +126,7 @@ func (s *Scene) find(scope Scope) string {
 			return name
 		}
 	}
-	if i := slices.IndexFunc(s.Queues, func(q status.Queue) bool { return nameOf(q) == scope.Queue }); i >= 0 {
+	if i := slices.IndexFunc(s.Queues, func(q status.Queue) bool { return q.Label() == strings.TrimSpace(scope.Queue) }); i >= 0 {
 		return s.Queues[i].Name
 	}
 	return ""
@@ -174,21 +175,21 @@ func (p *Picture) pack(groups []*group) {
 	p.Height += groupGap
 }
 
-// Shrinks reports whether the picture is still readable at the width of the page.
-func (p Picture) Shrinks() bool { return p.Width <= pageWidth*3/2 }
+// Wide reports whether the picture needs more than the usual width of a page.
+func (p Picture) Wide() bool { return p.Width > pageWidth }
 
 // drawing has what boxes show beside their nodes.
 type drawing struct {
 	*Scene
 	focus    *node
-	worst    map[string]finding.Finding // by queue
-	programs map[*node][]string         // the names of consumers
+	findings map[string][]finding.Finding // by queue, the worst first
+	programs map[*node][]string           // the names of consumers
 }
 
 func (d *drawing) group(g *group) Group {
 	out := Group{X: g.X, Y: g.Y}
 	for _, n := range g.nodes {
-		b := Box{Rect: n.Rect, ID: n.kind + "-" + url.QueryEscape(n.native), Class: n.kind, Tip: visible.Lines(n.name + " in vhost " + string(n.vhost))}
+		b := Box{Rect: Rect{n.X, n.Y, n.width, n.H}, ID: n.kind + "-" + url.QueryEscape(n.native), Class: n.kind, Tip: visible.Lines(n.name + " in vhost " + string(n.vhost))}
 		var beside []Box
 		if n.queues == nil {
 			d.hub(&b, n)
@@ -214,17 +215,19 @@ func (d *drawing) group(g *group) Group {
 
 // hub fills the box of a schedule, topic or exchange, or of a name that the scene does not have.
 func (d *drawing) hub(b *Box, n *node) {
-	note := n.kind
 	switch x := n.info.(type) {
 	case *client.ExchangeInfo:
-		b.Link, note = "exchanges/"+words.Path(x.Name), strings.TrimPrefix(x.Type.String(), "x-")+" exchange"
-		if x.Bindings == 0 && x.Alternate == "" && len(n.in) > 0 {
-			b.mark(status.State{Text: "no binding", Class: status.Blocked})
+		if b.Link = "exchanges/" + words.Path(x.Name); x.Bindings == 0 && x.Alternate == "" && len(n.out) == 0 {
+			s := status.State{Text: "no bindings", Class: status.Notice}
+			if len(n.in) > 0 {
+				s.Class = status.Blocked
+			}
+			b.mark(s)
 		}
 	case *client.TopicInfo:
 		b.Link = "topics/" + words.Path(x.Name)
 	case *client.ScheduleInfo:
-		b.Link, note = "schedules?target="+url.QueryEscape(x.Target), cmp.Or(x.Cron, "every "+duration.Format(x.Every))
+		b.Link = "schedules?target=" + url.QueryEscape(x.Target)
 		if x.Stopped || x.Refused != "" {
 			b.mark(status.State{Text: "cannot publish", Class: status.Urgent})
 		} else if x.Paused {
@@ -237,9 +240,20 @@ func (d *drawing) hub(b *Box, n *node) {
 			b.mark(status.State{Text: "does not exist", Class: status.Urgent})
 		}
 	}
-	b.Tip += "\n" + visible.Lines(note)
+	b.Tip += "\n" + visible.Lines(n.note())
 	b.write("name", cmp.Or(n.name, "(default)"))
-	b.write("note", note)
+	b.write("note", n.note())
+}
+
+// note returns the line below the name of a hub.
+func (n *node) note() string {
+	switch x := n.info.(type) {
+	case *client.ExchangeInfo:
+		return strings.TrimPrefix(x.Type.String(), "x-") + " exchange"
+	case *client.ScheduleInfo:
+		return cmp.Or(x.Cron, "every "+duration.Format(x.Every))
+	}
+	return n.kind
 }
 
 // queue fills the box of a queue or of folded queues, and returns the boxes of its consumers and dead letters.
@@ -250,14 +264,13 @@ func (d *drawing) queue(b *Box, n *node) (beside []Box) {
 		consumers        int
 		names            []string
 	)
-	b.W = queueWidth
 	first := n.queues[0]
 	for _, q := range n.queues {
-		backlog, in, out, consumers, names = backlog+q.Backlog(), in+q.In, out+q.Out, consumers+q.Connected(), append(names, nameOf(q))
+		backlog, in, out, consumers, names = backlog+q.Backlog(), in+q.In, out+q.Left, consumers+q.Connected(), append(names, q.Label())
 		if l := status.Find(d.Queues, q.DeadLetter); l != nil {
 			letters += l.Letters()
 		}
-		if f, ok := d.worst[q.Name]; ok {
+		for _, f := range d.findings[q.Name] {
 			b.mark(f.Badge(q))
 		}
 	}
@@ -271,19 +284,26 @@ func (d *drawing) queue(b *Box, n *node) (beside []Box) {
 		}
 	}
 	b.write("name", name)
-	b.write("figure", words.Plural(backlog, "message"))
+	if first.IsDelayQueue() {
+		b.write("figure", words.Count(backlog)+" delayed")
+	} else {
+		b.write("figure", words.Plural(backlog, "message"))
+	}
 	if first.Rated {
-		b.write("note", "in "+words.Rate(in)+"/s · out "+words.Rate(out)+"/s")
+		b.write("note", "in "+rate(in)+"/s · out "+rate(out)+"/s")
 	} else {
 		b.write("note", "no rates yet")
 	}
-	if consumers > 0 || first.Polled {
+	if consumers > 0 || first.Polled || first.Out > 0 {
 		programs := slices.Compact(slices.Sorted(slices.Values(d.programs[n])))
 		c := Box{Rect: Rect{b.right() + sideGap, b.Y, sideWidth, 38}, ID: "consumers-" + b.ID, Class: "consumers", Link: b.Link + "#consumers", Tip: tip(programs)}
-		if consumers > 0 {
+		switch {
+		case consumers > 0:
 			c.write("figure", words.Plural(consumers, "consumer"))
-		} else {
-			c.write("figure", "polled")
+		case first.Polled:
+			c.write("figure", "polling clients")
+		default:
+			c.write("figure", "consumer just left")
 		}
 		if len(programs) > 0 {
 			c.write("label", strings.Join(programs, ", "))
@@ -294,15 +314,27 @@ func (d *drawing) queue(b *Box, n *node) (beside []Box) {
 		b.mark(status.HasLetters)
 	} else if letters > 0 {
 		l := Box{Rect: Rect{b.right() + sideGap, b.Y + deadPort - 12, sideWidth, 24}, ID: "dead-" + b.ID, Class: dead, Link: lettersLink}
-		l.write("figure", words.Plural(letters, "dead letter"))
+		if letters < 10_000 {
+			l.write("figure", words.Plural(letters, "dead letter"))
+		} else {
+			l.write("figure", words.Count(letters)+" dead")
+		}
 		beside = append(beside, l)
 	}
 	return beside
 }
 
+// rate returns a rate in at most five characters.
+func rate(perSecond float32) string {
+	if perSecond < 9999 {
+		return words.Rate(perSecond)
+	}
+	return fmt.Sprintf("%.0fk", perSecond/1000)
+}
+
 // write adds a line, and centres all lines in the height of the box.
 func (b *Box) write(class, line string) {
-	b.Texts = append(b.Texts, text(class, line, b.X+padding, 0, b.W-2*padding))
+	b.Texts = append(b.Texts, text(class, short(line), b.X+padding, 0, b.W-2*padding))
 	step := min(lineHeight+2, (b.H-6)/len(b.Texts))
 	for i := range b.Texts {
 		b.Texts[i].Y = b.Y + (b.H-(len(b.Texts)-1)*step-lineHeight)/2 + i*step
@@ -321,7 +353,7 @@ func (g *group) arrow(e *edge) Arrow {
 	from, to := e.from, e.to
 	a := Arrow{Class: e.kind, Tip: tip(e.keys)}
 	x, y := g.columns[from.column].right, from.Y+e.exit()
-	a.Path = fmt.Sprintf("M%d %d H%d", from.X+min(from.W, queueWidth), y, x)
+	a.Path = fmt.Sprintf("M%d %d H%d", from.X+from.width, y, x)
 	// run bends to a point, and continues level to end. A bend to the same x is a turn.
 	run := func(nextX, nextY, end int) {
 		control := (x+nextX)/2 + last(x == nextX)*cmp.Compare(nextX, end)*turnWidth
@@ -340,19 +372,27 @@ func (g *group) arrow(e *edge) Arrow {
 	run(left, to.Y+e.port, to.X)
 	lines := e.label()
 	for i, line := range lines {
-		a.Texts = append(a.Texts, text("label", line, left+2, y-1-(len(lines)-i)*lineHeight, to.X-left-padding))
+		a.Texts = append(a.Texts, text("label", short(line), left+2, y-1-(len(lines)-i)*lineHeight, to.X-left-padding))
 	}
 	if e.kind == dead && e == from.out[0] { // folded queues can have several ways
-		q, x, y, why := from.queues[0], from.X+queueWidth+padding, from.Y+deadPort, "dead letters"
-		if from.expires() {
-			why = "dead or expired (" + duration.Format(q.Settings.TTL) + ")"
-		}
-		a.Texts = append(a.Texts, text("note", why, x, y-1-lineHeight, from.right()-x))
-		if r := q.Rules.DeadLetterRoute; r.Key != "" && to.kind == exchange {
-			a.Tip, a.Texts = visible.Lines(r.Key), append(a.Texts, text("label", "key "+r.Key, x, y+2, from.right()-x))
-		}
+		x, y := from.X+from.width+padding, from.Y+deadPort
+		why, key := from.letterLabels()
+		a.Tip = visible.Lines(from.queues[0].Rules.DeadLetterRoute.Key)
+		a.Texts = append(a.Texts, text("note", why, x, y-1-lineHeight, from.right()-x), text("label", key, x, y+2, from.right()-x))
 	}
 	return a
+}
+
+// letterLabels returns the lines above and below the arrow of a queue's dead letters.
+func (n *node) letterLabels() (why, key string) {
+	q := n.queues[0]
+	if why = "dead letters"; n.expires() {
+		why = "dead or expired (" + duration.Format(q.Settings.TTL) + ")"
+	}
+	if r := q.Rules.DeadLetterRoute; r.Key != "" && r.Exchange != "" && len(n.out) > 0 && keyOf(n.out[0].to, client.Binding{Key: r.Key}) != "" {
+		key = "key " + short(r.Key)
+	}
+	return why, key
 }
 
 // expires reports whether the messages of a queue become dead letters after a time.
@@ -385,14 +425,22 @@ func widthOf(s string, cell float64) int {
 	return int(math.Ceil(float64(uniseg.StringWidth(visible.Line(s))) * cell))
 }
 
-// text returns a line that fits a width. A long one loses its middle, as in words.Name.
+// text returns a line that fits a width.
 func text(class, s string, x, y, width int) Text {
 	cell := labelCell
 	if class == "name" || class == "heading" {
 		cell = nameCell
 	}
+	return Text{Rect{x, y, width, lineHeight}, class, cut(s, int(float64(width)/cell+0.01))}
+}
+
+// short returns a name or key as the picture shows it everywhere.
+func short(s string) string { return cut(s, charactersMax) }
+
+// cut removes the middle of a long line, like words.Name. A wide character counts twice.
+func cut(s string, fit int) string {
 	s = visible.Line(s)
-	if all, fit := uniseg.StringWidth(s), int(float64(width)/cell); all > fit {
+	if all := uniseg.StringWidth(s); all > fit {
 		head, tail, at := "", "", 0
 		for g := uniseg.NewGraphemes(s); g.Next(); at += g.Width() {
 			if at+g.Width() <= fit/2 {
@@ -403,5 +451,5 @@ func text(class, s string, x, y, width int) Text {
 		}
 		s = head + "…" + tail
 	}
-	return Text{Rect{x, y, width, lineHeight}, class, s}
+	return s
 }
