@@ -44,9 +44,9 @@ func (in *intake) checkOldClient(x command.Command) error {
 	}
 	switch x := x.(type) {
 	case *command.QueueChange:
-		return in.checkOldChange(x.Queue, &x.Change.Options)
-	case *command.QueueOptions:
 		return in.checkOldChange(x.Queue, &x.Change)
+	case *command.QueueOptions:
+		return in.checkOldChange(x.Queue, &api.QueueChange{Options: x.Change})
 	case *command.ExchangeDelete:
 		return in.checkOldRemoval(x.Name)
 	case *command.Unbind:
@@ -73,35 +73,64 @@ func (in *intake) readGuarded(kind, name string, into any) error {
 	return nil
 }
 
-func (in *intake) checkOldChange(queue string, c *api.OptionsChange) error {
+func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	var has transport.LabelList
 	if err := in.readGuarded(transport.QueryLabels, queue, &has); err != nil || has.Queue == nil {
 		return err
 	}
 	before := policy.LabelMap(has.Labels)
 	after := maps.Clone(before)
-	for _, name := range c.RemoveLabels {
+	for _, name := range c.Options.RemoveLabels {
 		delete(after, name)
 	}
-	maps.Copy(after, policy.LabelMap(c.Set.Labels))
+	maps.Copy(after, policy.LabelMap(c.Options.Set.Labels))
 	was, next := policy.ReadLabels(queue, before), policy.ReadLabels(queue, after)
 	for key := range was.Definition.Without(oldPolicyKeys...).All() {
 		if _, stays := next.Definition.Get(string(key)); !stays {
 			return errOldClient(fmt.Sprintf("the key %.64q of the queue's policy", key))
 		}
 	}
-	declared, _ := table.FromJSON([]byte(before[vhost.DeclarationLabel])) // a native queue has none
-	switch _, hasSettings := declared.Get("policy_settings"); {
-	case hasSettings: // a file can reset them without a change of the label
-		return errOldClient("FerryMQ's keys in the queue's policy")
+	changed, kept := changedSettings(has.Queue, c), policySettings(after)
+	for key := range policySettings(before).All() {
+		if _, stays := kept.Get(string(key)); !stays || changed[string(key)] { // a file can reset it and keep the label
+			return errOldClient(fmt.Sprintf("the key %.64q of the queue's policy", key))
+		}
+	}
+	switch {
 	case slices.ContainsFunc(policy.RetryKeys, func(key string) bool { return was.HasArgument(key) && !next.HasArgument(key) }):
 		return errOldClient("the queue's delayed retry")
-	case was.Type == policy.Quorum && !has.Queue.Rules.OrNone().MaxPriority.Set && c.Set.Rules.MaxPriority == api.Limit{Set: true}:
+	case was.Type == policy.Quorum && !has.Queue.Rules.OrNone().MaxPriority.Set && c.Options.Set.Rules.MaxPriority == api.Limit{Set: true}:
 		return errOldClient("the priorities of a quorum queue")
 	case before[vhost.BindingKeysLabel] != "" && after[vhost.BindingKeysLabel] == "":
 		return errOldClient("the label " + vhost.BindingKeysLabel)
 	}
 	return nil
+}
+
+// policySettings returns the policy.SettingKeys that a queue has got from its policies.
+func policySettings(labels map[string]string) table.Table {
+	declared, _ := table.FromJSON([]byte(labels[vhost.DeclarationLabel])) // a native queue has none
+	field, _ := declared.Get("policy_settings")
+	settings, _ := field.Table()
+	return settings
+}
+
+// changedSettings reports for each of policy.SettingKeys whether a change replaces its value.
+func changedSettings(q *api.QueueInfo, c *api.QueueChange) map[string]bool {
+	was, rules := q.Settings, q.Rules.OrNone()
+	next, nextRules := c.SettingsFrom(was), rules.With(c.Options.Set.Rules, c.Options.RemoveRules)
+	return map[string]bool{
+		"retry":             next.Retry != was.Retry,
+		"retry-base":        next.RetryBaseMs != was.RetryBaseMs,
+		"retry-max":         next.RetryMaxMs != was.RetryMaxMs,
+		"retry-factor":      next.RetryFactor != was.RetryFactor,
+		"failure-limit":     next.FailureLimit != was.FailureLimit,
+		"breaker":           next.Breaker != was.Breaker,
+		"dispatch-rate":     next.DispatchRate != was.DispatchRate,
+		"dispatch-burst":    next.DispatchBurst != was.DispatchBurst,
+		"drop-dead-letters": nextRules.DropDeadLetters != rules.DropDeadLetters,
+		"dlq-ttl":           nextRules.DeadLetterTTLMs != rules.DeadLetterTTLMs,
+	}
 }
 
 // checkOldRemoval keeps the client from pruning an exchange that it has left out of a file, or its bindings.

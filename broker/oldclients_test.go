@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -60,6 +61,28 @@ func TestAnOldClientErasesNothingNewInAQueue(t *testing.T) {
 			require.Equal(t, api.CodeOK, change(current), name)
 		})
 	}
+}
+
+func TestAnOldClientChangesTheSettingsThatNoPolicyGives(t *testing.T) {
+	changes := map[string]api.QueueChange{
+		"retry": {Named: api.SettingRetry}, "retry-base": {Named: api.SettingRetryBase}, "retry-max": {Named: api.SettingRetryMax},
+		"retry-factor": {Named: api.SettingRetryFactor}, "failure-limit": {Settings: api.QueueSettings{FailureLimit: 3}},
+		"breaker": {Named: api.SettingBreaker}, "dispatch-rate": {Named: api.SettingDispatchRate}, "dispatch-burst": {Named: api.SettingDispatchBurst},
+		"drop-dead-letters": {Options: api.OptionsChange{RemoveRules: api.RuleDropDeadLetters}},
+		"dlq-ttl":           {Options: api.OptionsChange{RemoveRules: api.RuleDeadLetterTTL}},
+	}
+	synctest.Test(t, func(t *testing.T) {
+		old, current := oldAndNew(t, versionGuarded)
+		for _, key := range policy.SettingKeys {
+			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: key,
+				Settings: api.QueueSettings{Retry: api.RetryFixed, Breaker: true, DispatchRate: 5},
+				Options: &api.QueueOptions{Rules: api.QueueRules{DropDeadLetters: true, DeadLetterTTLMs: 60_000},
+					Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"policy_settings":{"` + key + `":1}}`}}}})
+			old.ok(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: key, Change: api.QueueChange{Settings: api.QueueSettings{MaxMessages: 7}}})
+			refusal := old.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: key, Change: changes[key]})
+			require.Equal(t, api.CodeInvalid, refusal, key)
+		}
+	})
 }
 
 func TestAnOldClientPrunesNoConsistentHashExchange(t *testing.T) {
