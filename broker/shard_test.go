@@ -500,6 +500,22 @@ func TestOtherShardsWorkWhileMainHasNoLeader(t *testing.T) {
 	})
 }
 
+func TestWithoutALeaderATimelineFindsOnlyMessageIDs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSharded(t, userWith("look:>", "consume:>"))
+		c, _ := s.dial("c", "u", true)
+		for group := range s.groups {
+			s.lead(group, "")
+		}
+		time.Sleep(2 * contentsLease)
+		search := func(m transport.TimelineQuery) transport.Query {
+			return transport.Query{Kind: transport.QueryTimeline, Stale: true, Body: transport.Marshal(&m)}
+		}
+		require.Equal(t, api.CodeNoLeader, c.outcome(transport.OpQuery, search(transport.TimelineQuery{SenderID: "order-17"})))
+		c.ok(transport.OpQuery, search(transport.TimelineQuery{Index: 17, SenderID: "0-17-0"}))
+	})
+}
+
 func TestChangesOfTheLayoutAreAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharded(t, userWith())

@@ -71,7 +71,10 @@ func (qs *queries) shardTimeline(ctx context.Context, r rights, x routedQuery, s
 		defer cancel()
 	}
 	if x.shards = []*shard{sh}; x.notCompared[sh.id] != nil && qs.mustWithhold(r, &x) {
-		return 0, x.notCompared[sh.id]
+		if !hasID {
+			return 0, x.notCompared[sh.id]
+		}
+		return qs.singleTrace(ctx, r, x, into, "without a leader, only this one message ID is traced")
 	}
 	reply, err := qs.ask(ctx, &x, sh)
 	if err != nil || into.Decode(reply.Body) == nil {
@@ -85,11 +88,17 @@ func (qs *queries) shardTimeline(ctx context.Context, r rights, x routedQuery, s
 	if !hasID {
 		return 0, older
 	}
+	return qs.singleTrace(ctx, r, x, into, older.Message)
+}
+
+// singleTrace answers a query for a timeline with the trace of its message ID, and says why.
+func (qs *queries) singleTrace(ctx context.Context, r rights, x routedQuery, into *transport.TraceReply, why string) (unapplied uint64, _ error) {
 	x.Kind, *into = transport.QueryTrace, transport.TraceReply{}
-	if reply, err = qs.visibleQuery(ctx, r, x); err == nil {
+	reply, err := qs.visibleQuery(ctx, r, x)
+	if err == nil {
 		err = into.Decode(reply.Body)
 	}
-	into.Missing = []string{older.Message}
+	into.Missing = []string{why}
 	return reply.Unapplied, err
 }
 
