@@ -18,7 +18,7 @@ const (
 	replyTextBytes = 256 << 10 // details in a reply
 	matchesMax     = 4096      // messages that a search follows; as many again that began in hidden queues
 	foundMax       = 8192      // events that a search collects before it compacts them
-	repeatsShown   = 3         // more equal events are folded
+	repeatsShown   = 3         // more equal events are folded; for a message ID loopAttempts, because scripts count them
 )
 
 // Search selects messages. It follows them through edits and dead-letter exchanges, which give a message a new ID.
@@ -198,7 +198,7 @@ func fold(events []found) (folded []found) {
 		r := runOf[i]
 		if r.seen++; r.seen == 1 {
 			r.at = len(folded)
-		} else if r.seen < r.total && r.total > repeatsShown {
+		} else if r.seen < r.total && (r.total > loopAttempts || f.bySender && r.total > repeatsShown) {
 			folded[r.at].Repeats += 1 + f.Repeats
 			continue
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -78,21 +77,29 @@ func (a *app) printTrace(id string, t client.Timeline, title func(string) string
 	return err
 }
 
-// printEvents prints a table. It has the columns about log and sessions only for a search by our own message ID.
+// printEvents prints a table. For our own message ID, it has the columns and the exact values that scripts read.
 func printEvents(w io.Writer, t client.Timeline, v view.Trace, title func(string) string) error {
 	var rows [][]string
+	if t.ID.Index != 0 {
+		for i, e := range v.Events {
+			by := t.Events[i]
+			by.Taker = client.Taker{} // it is the HOLDER
+			if e.Message == v.ID {
+				e.Message = ""
+			}
+			rows = append(rows, []string{e.At, e.Kind, e.Queue, some(e.Index), some(e.Token), shortSession(e.Session), some(e.Consumer),
+				client.Taker(e.Taker).String(), e.Node, e.Message, some(e.Repeats), view.EventBy(by), e.Detail})
+		}
+		return tableWithErrors(w, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "HOLDER", "NODE", "MESSAGE", "REPEATS", "CLIENT", "DETAIL"}, rows, "DETAIL")
+	}
 	for i, e := range t.Events {
-		kind, internals := view.EventKind(e), make([]string, 5)
+		kind := view.EventKind(e)
 		if e.Repeats > 0 {
 			kind += fmt.Sprintf(" ×%d", e.Repeats+1)
 		}
-		if t.ID.Index != 0 {
-			internals = []string{some(e.Index), some(e.Token), shortSession(v.Events[i].Session), some(e.Consumer), e.Node}
-		}
-		rows = append(rows, slices.Concat([]string{v.Events[i].At, kind, title(e.Queue)}, internals,
-			[]string{e.Message.String(), view.EventBy(e), view.EventText(e, title)}))
+		rows = append(rows, []string{v.Events[i].At, kind, title(e.Queue), e.Message.String(), view.EventBy(e), view.EventText(e, title)})
 	}
-	return tableWithErrors(w, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "NODE", "MESSAGE", "CLIENT", "DETAIL"}, rows, "DETAIL")
+	return tableWithErrors(w, []string{"TIME", "EVENT", "QUEUE", "MESSAGE", "CLIENT", "DETAIL"}, rows, "DETAIL")
 }
 
 // traceReach returns which entries the trace covers.

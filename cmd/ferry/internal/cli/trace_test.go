@@ -45,7 +45,7 @@ func TestTraceFollowsASendersIDAcrossShardsAndDeaths(t *testing.T) {
 
 	const life = `(?s)published +orders.*rejected +orders.*no bank.*forwarded.*published +failed.*delivered +failed`
 	require.Regexp(t, life, want(ExitOK, "trace 17"))
-	require.Regexp(t, life, want(ExitOK, "trace "+letters[0].ID.String()))
+	require.Regexp(t, strings.Replace(life, "forwarded", "acked", 1), want(ExitOK, "trace "+letters[0].ID.String()))
 	require.Regexp(t, `published +mails`, want(ExitOK, "trace 17"))
 	require.Regexp(t, `published +mails`, want(ExitOK, "trace 2026-12-31"))
 	require.Regexp(t, `the whole log.*ferry message browse QUEUE --sender-id 18`, want(ExitNotFound, "trace 18"))
@@ -54,6 +54,23 @@ func TestTraceFollowsASendersIDAcrossShardsAndDeaths(t *testing.T) {
 		require.Contains(t, out, "second")
 		require.NotContains(t, out, "third")
 	}
+}
+
+func TestTraceOfAMessageIDKeepsTheReleasedOutput(t *testing.T) {
+	t.Parallel()
+	const queue = "vhost.shop.pay"
+	n := doortest.Start(t)
+	want := traceScene(t, n, "")
+	want(ExitOK, "queue create --retry immediate "+queue)
+	r, err := n.Conn.Publish(t.Context(), queue, client.Message{})
+	require.NoError(t, err)
+	for range 10 {
+		_, err := n.Conn.Take(t.Context(), queue, client.TakeOptions{Wait: time.Minute})
+		require.NoError(t, err)
+		want(ExitOK, fmt.Sprint("message requeue ", queue, " ", r.ID))
+	}
+	require.Equal(t, 10, strings.Count(want(ExitOK, fmt.Sprint("trace -o json ", r.ID)), `"delivered"`))
+	require.Regexp(t, `(?s)HOLDER +NODE.*delivered +vhost.shop.pay +\d`, want(ExitOK, fmt.Sprint("trace ", r.ID)))
 }
 
 func TestTraceByASendersIDNeedsLookAndConsume(t *testing.T) {
