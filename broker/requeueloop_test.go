@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,4 +133,24 @@ func TestLoopOfAClosedChannelNeedsAPauseAlthoughPrefetchedMessagesFail(t *testin
 			time.Sleep(time.Second)
 		}
 	})
+}
+
+func TestLoopOfALargePrefetchIsNamedInItsSecondRound(t *testing.T) {
+	for _, acks := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			bodies := slices.Repeat([]string{"x"}, 60)
+			s := newTakeStage(t, endlessRetries, bodies...)
+			for round := range 2 {
+				for i, m := range s.take(s.far, client.TakeOptions{Max: len(bodies), Lease: time.Hour}, bodies...) {
+					end := m.Handle.Nack()
+					if acks && round == 1 && i == 30 {
+						end = m.Handle.Ack()
+					}
+					require.NoError(t, s.settle(s.far, end))
+					time.Sleep(time.Second / 2)
+				}
+				require.Equal(t, round == 1 && !acks, s.loop() != "")
+			}
+		})
+	}
 }

@@ -11,6 +11,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 
 const (
 	loopReturns       = 10
+	loopStreak        = 50     // repeated failures at one consumer, without an ack, that are a loop too
 	loopBackoffMillis = 10     // a shorter delay is no backoff
 	loopStepMillis    = 1000   // returns within this time count as one step; a loop has at least two
 	loopQuietMillis   = 3000   // a loop has ended after this time and two of its pauses without a return
@@ -56,7 +57,14 @@ func (s *view) RequeueLoop(queueID uint64, wallMillis int64) (_ RequeueLoop, run
 
 // noteLoop notes that the message of a lease returns after a delay, if that is a part of a loop.
 func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending, delay int64) {
-	if delay >= loopBackoffMillis || e.loopCount(c, l, m) < loopReturns {
+	returns := e.loopCount(c, l, m)
+	if delay >= loopBackoffMillis || returns < 2 {
+		return
+	}
+	if e.failed && !q.failuresUsed(loopReturns) { // without a prefetch limit, ten rounds of a backlog can take hours
+		c.streak++
+	}
+	if returns < loopReturns && c.streak < loopStreak {
 		return
 	}
 	now := s.clock.WallMillis
@@ -86,6 +94,9 @@ func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending,
 func (s *state) noteSettled(q *queue, c *consumer, l *lease, e *ending) {
 	if e.outcome != toReady || (e.failed || e.downstream) && !c.holdsOlder(l) {
 		c.settledAt = s.tokens
+	}
+	if e.outcome == toDone {
+		c.streak = 0
 	}
 	if q.loop != nil && e.outcome == toDone && l.id() == (messageID{q.loop.ID.Index, q.loop.ID.Position}) {
 		q.loop = nil
