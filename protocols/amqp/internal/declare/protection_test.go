@@ -129,3 +129,20 @@ func TestABadSettingOfAPolicyIsRefusedByName(t *testing.T) {
 		assert.ErrorContains(t, declaration.CheckPolicy(policyFor("", "{"+keys+"}")), want)
 	}
 }
+
+func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"classic", "quorum"} {
+		n := amqptest.Start(t)
+		c := newPolicyClient(t, n, "")
+		run(t, c.Channel, queue("q", durable, queueType, kind, "x-dead-letter-exchange", "amq.fanout"))
+		setOperatorPolicy(t, n, "/", "", `{"failure-limit":1}`)
+		c.send("", "q", "nacked")
+		require.NoError(t, c.expect("q", "nacked").Nack(false, true))
+		c.sendAndReject("q") // it is dropped, as in RabbitMQ
+		require.Eventually(t, func() bool { q := infoOf(t, n, "q.dlq"); return q.Published == 2 && q.Acked > 0 }, amqptest.Patience, 10*time.Millisecond)
+		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready, kind)
+		run(t, c.Channel, queue("failed", durable), bind("amq.fanout", "failed", ""))
+		c.expect("failed", "nacked")
+	}
+}
