@@ -125,7 +125,7 @@ func withoutLosses(ctx context.Context, d Document, p *plan) (*Document, *plan, 
 	d.Policies = []Policy{}
 	for _, x := range all {
 		s := x.subject()
-		if !slices.ContainsFunc(p.phases[phasePolicies], func(t *task) bool { return t.Kind == s.kind && t.Name == s.name }) {
+		if !p.changesPolicy(s) {
 			continue
 		}
 		with := d

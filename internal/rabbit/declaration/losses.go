@@ -53,10 +53,18 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 // Overlaps describes the queues in which p would displace another policy. If p has policy.SettingKeys, it also
 // describes those that it would not protect, because another policy wins.
 func Overlaps(ctx context.Context, conn *client.Conn, p access.Policy) (warnings []string, _ error) {
-	v := vhost.Name(p.Vhost)
 	before, err := conn.Extras(ctx)
-	if err != nil || !slices.ContainsFunc(before.Policies, func(o access.Policy) bool { return v.Is(o.Vhost) && o.Operator == p.Operator && o.Name != p.Name }) {
+	if err != nil {
 		return nil, err
+	}
+	return OverlapsIn(ctx, conn, before, p)
+}
+
+// OverlapsIn is like Overlaps, among the policies of before, which it overwrites.
+func OverlapsIn(ctx context.Context, conn *client.Conn, before access.Extras, p access.Policy) (warnings []string, _ error) {
+	v := vhost.Name(p.Vhost)
+	if !slices.ContainsFunc(before.Policies, func(o access.Policy) bool { return v.Is(o.Vhost) && o.Operator == p.Operator && o.Name != p.Name }) {
+		return nil, nil
 	}
 	kind, advice := "policy", "add the keys to that one, or use an operator policy"
 	if p.Operator {

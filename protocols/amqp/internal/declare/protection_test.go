@@ -146,3 +146,23 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 		c.expect("failed", "nacked")
 	}
 }
+
+func TestAFileWarnsOfThePolicyThatItDisplaces(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	run(t, n.Channel(), queue("q", durable))
+	const keep, protect = `{name: keep, pattern: q, definition: {max-length: 9}}`, `{name: protect, pattern: q, definition: {retry: fixed}`
+	applyFile(t, n, "policies: ["+keep+"]")
+	for policies, want := range map[string]string{
+		protect + ", priority: 1}": `protect.*"q", will lose the policy "keep"`,
+		protect + "}":              `protect.*"q", will have the policy "keep" instead`,
+		keep:                       `^$`,
+		protect + ", priority: 1}, {name: keep, pattern: other, definition: {max-length: 9}}": `^$`,
+	} {
+		d, err := definitions.Read("f", []byte("policies: ["+policies+"]"))
+		require.NoError(t, err)
+		result, err := definitions.Apply(t.Context(), n.Conn, d, definitions.Options{DryRun: true})
+		require.NoError(t, err)
+		assert.Regexp(t, want, strings.Join(result.Notes, "\n"), policies)
+	}
+}
