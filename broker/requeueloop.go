@@ -52,7 +52,7 @@ func loopReasons(sh *shard, queue string) []transport.ExplainReason {
 func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *access.Extras) (string, *remedy.Command) {
 	switch r {
 	case fsm.LoopNeedsBackoff:
-		return "Consumers nack them or crash. Add backoff and a circuit breaker; messages beyond a failure limit become dead letters:",
+		return "Consumers nack them or crash. Add backoff; messages beyond a failure limit become dead letters:",
 			policy.ProtectCommand(policies, queue, policy.LabelMap(o.Labels))
 	case fsm.LoopNeedsLimit:
 		limit := remedy.Ferry("queue update", queue).Flag("--failure-limit", "10")

@@ -28,7 +28,7 @@ func (s *takeStage) loop() string {
 }
 
 func TestRequeueLoopIsNamedWhileItRuns(t *testing.T) {
-	const backoff, limit, pause = "ferry queue update q --retry exponential --breaker", "ferry queue update q --failure-limit 10", "ferry queue pause q"
+	const backoff, limit, pause = "ferry queue update q --retry exponential", "ferry queue update q --failure-limit 10", "ferry queue pause q"
 	for name, c := range map[string]struct {
 		half    time.Duration // of a round
 		nack    client.NackOption
@@ -113,7 +113,7 @@ func TestOnlyAnAdministratorIsToldToEndALoopByPolicy(t *testing.T) {
 	rules, err := access.Compile(1, access.Document{Users: []access.User{userWith("look:q")}}.Encode())
 	require.NoError(t, err)
 	const before, set = "loop" + loopLine + "advice" + loopLine, "ferry policy set secret"
-	for user, want := range map[string]string{access.AdminUser: set, userWith("look:q").Name: "ferry queue update q --retry exponential --breaker"} {
+	for user, want := range map[string]string{access.AdminUser: set, userWith("look:q").Name: "ferry queue update q --retry exponential"} {
 		x := transport.ExplainReply{Queue: "q", Reasons: []transport.ExplainReason{{Kind: api.ExplainRequeueLoop, Text: before + set}}}
 		newRights(rules, user).hideReasons(&x)
 		require.Equal(t, before+want, x.Reasons[0].Text)

@@ -12,15 +12,16 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// protection is the definition that ProtectCommand advises.
-var protection = table.Table{}.With("retry", table.Text("exponential")).With("failure-limit", table.Int(10)).With("breaker", table.Bool(true))
+// protection is the definition that ProtectCommand advises. It has no circuit breaker: the poison messages that
+// cause most loops would open it, fail as its probes, and hold up all other messages.
+var protection = table.Table{}.With("retry", table.Text("exponential")).With("failure-limit", table.Int(10))
 
-// ProtectCommand returns the command that gives a queue backoff, a failure limit and a circuit breaker. It
+// ProtectCommand returns the command that gives a queue backoff and a failure limit. It
 // displaces no policy: it extends the queue's operator policy, or adds one below all others of the vhost.
 // Where a policy would not help, or x is nil, it updates the one queue. It matches patterns, so it is not for
 // the state machine.
 func ProtectCommand(x *access.Extras, native string, labels map[string]string) *remedy.Command {
-	update := remedy.Ferry("queue update", native).Flag("--retry", "exponential").Flag("--breaker")
+	update := remedy.Ferry("queue update", native).Flag("--retry", "exponential")
 	if d := ReadLabels(native, labels); x == nil || d.Type == "" || d.Name == "" {
 		return update
 	}

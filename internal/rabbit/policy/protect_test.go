@@ -12,8 +12,8 @@ import (
 func TestTheAdvisedCommandDisplacesNoPolicy(t *testing.T) {
 	const (
 		queue  = "vhost.shop.jobs"
-		all    = ` '.*' '{"retry":"exponential","failure-limit":10,"breaker":true}' --operator --vhost shop`
-		update = "ferry queue update vhost.shop.jobs --retry exponential --breaker"
+		all    = ` '.*' '{"retry":"exponential","failure-limit":10}' --operator --vhost shop`
+		update = "ferry queue update vhost.shop.jobs --retry exponential"
 	)
 	labels := map[string]string{vhost.DeclarationLabel: `{"durable":true}`}
 	for _, c := range []struct {
@@ -25,7 +25,7 @@ func TestTheAdvisedCommandDisplacesNoPolicy(t *testing.T) {
 		{access.Policy{Name: "quorum", Operator: true, Priority: -4}, `{"delivery-limit":3}`, "ferry policy set protect" + all + " --priority -5"},
 		{access.Policy{Name: "-it's", Operator: true, Pattern: "^jobs$", Priority: 7, ApplyTo: "queues"}, `{"failure-limit":3,"max-length":5}`,
 			`ferry policy set --operator --vhost shop --apply-to queues --priority 7 -- '-it'\''s' '^jobs$' ` +
-				`'{"failure-limit":3,"max-length":5,"retry":"exponential","breaker":true}'`},
+				`'{"failure-limit":3,"max-length":5,"retry":"exponential"}'`},
 		{access.Policy{Name: "overridden", Operator: true}, `{"retry":"fixed"}`, update},
 		{access.Policy{Name: "zero byte", Operator: true, Pattern: "\x00|"}, `{}`, update},
 	} {
