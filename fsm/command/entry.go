@@ -166,6 +166,9 @@ func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 // SlowsEndlessRetries reports whether a message that SQS nacks again and again lets others pass.
 func (v Version) SlowsEndlessRetries() bool { return v >= 4 }
 
+// ProbesFreshMessages reports whether a half-open breaker prefers the messages with the fewest attempts.
+func (v Version) ProbesFreshMessages() bool { return v >= 5 }
+
 // RequeuesEndlessRetries reports whether a message that is nacked again and again goes to the back of a quorum queue.
 func (v Version) RequeuesEndlessRetries() bool { return v >= 5 }
 

@@ -221,7 +221,15 @@ func (q *queue) nextMessage() *message {
 		return nil
 	}
 	if n := q.settings.StarvationGuard; lower != nil && n > 0 && q.passedOver[tenant] >= n-1 {
-		return lower
+		first = lower
+	}
+	probes := q.breaker != nil && q.breaker.state == api.BreakerHalfOpen
+	if *q.version >= 5 && probes && first.subqueue.group == "" && !q.settings.Exclusive && q.settings.Retry != api.RetryImmediate {
+		for _, msg := range q.messagesOf(first.subqueue) {
+			if msg.status == ready && !msg.waitsForConsumer() && msg.attempts < first.attempts {
+				first = msg
+			}
+		}
 	}
 	return first
 }

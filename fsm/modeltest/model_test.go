@@ -146,7 +146,8 @@ type queue struct {
 	takes         []*consumer // see model_take_test.go
 	available     []*consumer // consumers that can take a message, the next one first
 
-	limitsIsolation  bool // the machine version is 3 or later
+	limitsIsolation  bool             // the machine version is 3 or later
+	version          *command.Version // of the model
 	reservation      reservation
 	active           *consumer        // of an exclusive queue
 	passedOver       map[string]int32 // by tenant: deliveries since one of a lower priority
