@@ -205,6 +205,7 @@ type queries struct {
 	comparer *comparer
 	conns    *connSet
 	former   formerClients
+	search   chan struct{}   // full while a trace is searched
 	linked   func() []string // returns the nodes whose links are up
 }
 
@@ -553,7 +554,7 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 	case transport.QueryBrowse:
 		return readBrowse(ctx, qs.o, sh, g, q)
 	case transport.QueryTrace, transport.QueryTimeline:
-		return qs.readTrace(g, q)
+		return qs.readTrace(ctx, g, q)
 	case transport.QueryDrops:
 		return readDrops(g, q)
 	}

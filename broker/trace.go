@@ -102,8 +102,9 @@ func (qs *queries) singleTrace(ctx context.Context, r rights, x routedQuery, int
 	return reply.Unapplied, err
 }
 
-// readTrace answers "trace" or "timeline" from this node's replica.
-func (qs *queries) readTrace(g Group, q *transport.Query) (transport.QueryReply, error) {
+// readTrace answers "trace" or "timeline" from this node's replica. A node runs one search at a time, because each
+// takes a processor, and memory that no connection has reserved.
+func (qs *queries) readTrace(ctx context.Context, g Group, q *transport.Query) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	var m transport.TimelineQuery
 	if err := transport.Unmarshal(q.Body, &m); err != nil {
@@ -112,6 +113,12 @@ func (qs *queries) readTrace(g Group, q *transport.Query) (transport.QueryReply,
 	t := qs.o.Trace(g.ID())
 	if t == nil {
 		return reply, transport.Errorf(api.CodeUnsupported, "node %s keeps no trace", qs.o.Node)
+	}
+	select {
+	case qs.search <- struct{}{}:
+		defer func() { <-qs.search }()
+	case <-ctx.Done():
+		return reply, ctx.Err()
 	}
 	g.View(func(s fsm.View) { reply.Index = s.Index() })
 	if q.Kind == transport.QueryTrace {

@@ -1,7 +1,11 @@
 package broker
 
 import (
+	"context"
 	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -31,4 +35,18 @@ func TestTraceQuery(t *testing.T) {
 			t.Fatalf("%+v", e)
 		}
 	}
+}
+
+func TestASearchWaitsForTheOneThatRuns(t *testing.T) {
+	p := newPair(t, func(o *Options) { o.Trace = func(uint32) *Trace { return NewTrace(1) } })
+	qs := p.b.queries
+	q := &transport.Query{Kind: transport.QueryTimeline, Body: transport.Marshal(&transport.TimelineQuery{SenderID: "x"})}
+	_, err := qs.readTrace(t.Context(), qs.shards.main.group.get(), q)
+	require.NoError(t, err)
+
+	qs.search <- struct{}{}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	_, err = qs.readTrace(ctx, qs.shards.main.group.get(), q)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
 }

@@ -16,7 +16,8 @@ const (
 	replyMax       = 1000      // events in a reply
 	replyMessages  = 100       // messages in a reply, each with its copies
 	replyTextBytes = 256 << 10 // details in a reply
-	matchesMax     = 4096      // messages that a search follows; as many again that began in hidden queues
+	shownMax       = 200       // messages that a search follows; above replyMessages, because some may be copies of one
+	hiddenMax      = 4096      // further ones that began in hidden queues, and may have reached others
 	foundMax       = 8192      // events that a search collects before it compacts them
 	repeatsShown   = 3         // more equal events are folded; for a message ID loopAttempts, because scripts count them
 )
@@ -95,7 +96,8 @@ func (t *Trace) firstIDs(s *Search) map[messageID]match {
 	if s.ID.Index != 0 && s.ID.Group == s.Group {
 		matches[idOf(s.ID)] = match{first: idOf(s.ID)}
 	}
-	counts := map[bool]int{} // by whether the user sees the first event
+	left := map[bool]int{true: shownMax, false: hiddenMax} // by whether the user sees the first event
+	var probe transport.TraceEvent                         // one for all calls of Show, because it escapes
 	for first, n := t.blockRange(); n >= first; n-- {
 		t.read(n, func(b *eventBlock, from, _ uint64) {
 			for _, m := range slices.Backward(b.marks) {
@@ -108,9 +110,10 @@ func (t *Trace) firstIDs(s *Search) map[messageID]match {
 					delete(matches, e.id())
 					other, met := matches[m.former()]
 					matches[m.former()] = match{m.former(), x.bySender && (!met || other.bySender)}
-				case !m.link && !known:
-					shown := s.Show(&transport.TraceEvent{Queue: b.sources[e.source].queue}, true)
-					if counts[shown]++; counts[shown] <= matchesMax {
+				case !m.link && !known && left[true] > 0:
+					probe.Queue = b.sources[e.source].queue
+					shown := s.Show(&probe, true)
+					if left[shown]--; left[shown] >= 0 {
 						matches[e.id()] = match{e.id(), true}
 					}
 				}

@@ -113,6 +113,22 @@ func TestOnlyVisibleMessagesCountAgainstTheLimit(t *testing.T) {
 	require.Equal(t, h.index, r.Events[replyMessages-1].Index)
 }
 
+func TestASearchForACommonIDCollectsLittleMoreThanItShows(t *testing.T) {
+	h := history{Trace: New(100_000)}
+	for range 10_000 {
+		h.deliver(h.publish("q", "x", none), 1, api.TraceAcked, "")
+	}
+	collected := 0
+	r := h.Timeline(Search{SenderID: "x", Show: func(e *transport.TraceEvent, _ bool) bool {
+		if e.Kind != "" {
+			collected++
+		}
+		return true
+	}})
+	require.True(t, r.More)
+	require.LessOrEqual(t, collected, 2*len(r.Events))
+}
+
 // BenchmarkPublish adds the event of a publish. The difference to "unmarked" is the cost of finding and hashing IDs.
 func BenchmarkPublish(b *testing.B) {
 	const id = "6f1c2a7e-93b4-4d58-a0c1-5e7d8f9b2c34"
