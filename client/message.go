@@ -99,10 +99,7 @@ func (id MessageID) String() string { return api.MessageID(id).Text() }
 
 // UUID returns the 16 bytes of group, index and position in the form of a UUID. It is the MessageId
 // that an SQS client sees.
-func (id MessageID) UUID() string {
-	return fmt.Sprintf("%08x-%04x-%04x-%04x-%04x%08x", id.Group,
-		uint16(id.Index>>48), uint16(id.Index>>32), uint16(id.Index>>16), uint16(id.Index), id.Position)
-}
+func (id MessageID) UUID() string { return api.MessageID(id).UUID() }
 
 func parseUUID(text string) (id MessageID, ok bool) {
 	b, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))

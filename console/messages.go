@@ -118,11 +118,6 @@ func (c *caller) messages(r *http.Request) (view, error) {
 	v := view{Page: "messages", Title: "Messages of " + c.title(queue), Data: d}
 	f, err := filterOf(values)
 	text := values.Get("text")
-	if id, ok := views.LikelyMessageID(f.SenderID); ok {
-		if m, _ := find1(r.Context(), conn, queue, id, false); m != nil { // the search below reports errors
-			f.ID, f.SenderID = id, ""
-		}
-	}
 	if d.Hidden && (len(text) > 0 || f.Header != "" || f.SenderID != "") {
 		err = inputf("this console does not show you headers and bodies, so it does not search them")
 	}

@@ -25,7 +25,7 @@ type BrowseQuery struct {
 	Envelopes bool       // like Hello.Envelopes, which the answering node may not know
 	DedupID   string     // only messages with this deduplication ID; every node knows it from machine version 4 on
 	Large     bool       // with Bodies: return the records of large messages, too; it waits for memory, so ask without it first
-	SenderID  string     // only messages with this among their record.SenderIDs; from machine version 5 on
+	SenderID  string     // only messages with this as their ID or among their record.SenderIDs; from machine version 5 on
 }
 
 // BrowseID is the ID of a message in the queried group.

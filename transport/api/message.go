@@ -31,6 +31,12 @@ type MessageID struct {
 // Text returns "group-index-position".
 func (id MessageID) Text() string { return fmt.Sprintf("%d-%d-%d", id.Group, id.Index, id.Position) }
 
+// UUID returns the ID as SQS shows it.
+func (id MessageID) UUID() string {
+	return fmt.Sprintf("%08x-%04x-%04x-%04x-%04x%08x", id.Group,
+		uint16(id.Index>>48), uint16(id.Index>>32), uint16(id.Index>>16), uint16(id.Index), id.Position)
+}
+
 // Action is the action of a SettleItem.
 type Action uint8
 

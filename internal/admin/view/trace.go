@@ -71,18 +71,7 @@ func Gaps(t client.Timeline) []string {
 
 // BrowseCommand returns the command that finds a waiting message by an ID that the trace lacks.
 func BrowseCommand(id string) *remedy.Command {
-	flag := "--sender-id"
-	if _, ok := LikelyMessageID(id); ok {
-		flag = "--id"
-	}
-	return remedy.Ferry("message browse", "QUEUE").Flag(flag, id)
-}
-
-// LikelyMessageID parses an ID that is more likely ours than a sender's. Dates and all UUIDs parse too, but
-// the first have leading zeros, and the second a version where our log index has zeros.
-func LikelyMessageID(text string) (client.MessageID, bool) {
-	id, err := client.ParseMessageID(text)
-	return id, err == nil && (id.String() == text || strings.EqualFold(id.UUID(), text) && id.Index < 1<<44)
+	return remedy.Ferry("message browse", "QUEUE").Flag("--sender-id", id)
 }
 
 // EventBy returns the client of an event, as well as it is known.

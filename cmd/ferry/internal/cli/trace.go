@@ -71,10 +71,20 @@ func (a *app) printTrace(id string, t client.Timeline, title func(string) string
 		}
 	}
 	if err == nil && len(v.Events) == 0 {
-		err = fmt.Errorf("trace of %s: %w in the queues that you may read: %s; to find an older message that still waits: %v",
-			remedy.Quote(id), errNotFound, strings.Join(notes, "; "), view.BrowseCommand(id))
+		err = errNoEvents(id, t, notes)
 	}
 	return err
+}
+
+// errNoEvents returns the error for an empty timeline. A sender's ID may be in a shard that was not searched.
+func errNoEvents(id string, t client.Timeline, notes []string) error {
+	own, err := client.ParseMessageID(id)
+	ours := err == nil && own.Group < 1<<16 // a random UUID parses too, but has no such shard number
+	if len(t.Missing) > 0 && !ours {
+		return fmt.Errorf("trace of %s: %w: %s; the other shards have no event with this ID", remedy.Quote(id), errUnavailable, strings.Join(t.Missing, "; "))
+	}
+	return fmt.Errorf("trace of %s: %w in the queues that you may read: %s; to find a message that was published earlier and still waits: %v",
+		remedy.Quote(id), errNotFound, strings.Join(notes, "; "), view.BrowseCommand(id))
 }
 
 // printEvents prints a table. For our own message ID, it has the columns and the exact values that scripts read.

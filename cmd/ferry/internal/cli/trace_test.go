@@ -49,7 +49,13 @@ func TestTraceFollowsASendersIDAcrossShardsAndDeaths(t *testing.T) {
 	require.Regexp(t, `published +mails`, want(ExitOK, "trace 17"))
 	require.Regexp(t, `published +mails`, want(ExitOK, "trace 2026-12-31"))
 	require.Regexp(t, `the whole log.*ferry message browse QUEUE --sender-id 18`, want(ExitNotFound, "trace 18"))
-	for _, flags := range []string{"--sender-id 17 --body", "--text eco"} {
+	require.Contains(t, want(ExitNotFound, "trace 112-1234567-7654321"), "--sender-id 112-1234567-7654321")
+	var own client.MessageID
+	for m, err := range n.Conn.Browse(t.Context(), "mails", client.Filter{SenderID: "17"}) {
+		require.NoError(t, err)
+		own = m.ID
+	}
+	for _, flags := range []string{"--sender-id 17 --body", "--text eco", "--body --sender-id " + own.String(), "--body --sender-id " + own.UUID()} {
 		out := want(ExitOK, "message browse mails "+flags)
 		require.Contains(t, out, "second")
 		require.NotContains(t, out, "third")
@@ -71,6 +77,18 @@ func TestTraceOfAMessageIDKeepsTheReleasedOutput(t *testing.T) {
 	}
 	require.Equal(t, 10, strings.Count(want(ExitOK, fmt.Sprint("trace -o json ", r.ID)), `"delivered"`))
 	require.Regexp(t, `(?s)HOLDER +NODE.*delivered +vhost.shop.pay +\d`, want(ExitOK, fmt.Sprint("trace ", r.ID)))
+}
+
+func TestTraceSaysNotFoundOnlyIfEveryShardThatCanHaveTheIDWasSearched(t *testing.T) {
+	t.Parallel()
+	own := client.MessageID{Group: 1, Index: 3683706304589840}
+	for id, code := range map[string]int{
+		"order-17": ExitUnavailable, "6f1c2a7e-93b4-4d58-a0c1-5e7d8f9b2c34": ExitUnavailable,
+		own.String(): ExitNotFound, own.UUID(): ExitNotFound,
+	} {
+		err := errNoEvents(id, client.Timeline{Missing: []string{"shard far was not searched"}}, nil)
+		require.Equal(t, code, exitCode(err), id)
+	}
 }
 
 func TestTraceByASendersIDNeedsLookAndConsume(t *testing.T) {
