@@ -35,7 +35,7 @@ func (c *caller) timelineOf(t client.Timeline) timeline {
 	last, holding := whereabouts(t.Events)
 	d := timeline{Timeline: t, Gaps: views.Gaps(t), Holding: holding}
 	for i, e := range t.Events {
-		row := eventRow{TraceEvent: e, By: views.EventBy(e), Text: views.EventText(e, c.title), Path: messagePath(last[i], e.Message.String())}
+		row := eventRow{TraceEvent: e, By: views.EventBy(e), Text: views.EventText(e, c.title, c.names.Original), Path: messagePath(last[i], e.Message.String())}
 		switch e.Kind {
 		case api.TraceNacked, api.TraceRejected, api.TraceExpiredLease, api.TraceDead, api.TraceParked, api.TraceDropped, api.TraceMissed:
 			row.Failed = true

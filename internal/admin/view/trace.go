@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -103,12 +102,13 @@ var eventTexts = map[[2]string]string{
 }
 
 // EventText returns the detail of an event for a reader. title returns how a queue is shown.
-func EventText(e client.TraceEvent, title func(queue string) string) string {
+// label names an exchange without its vhost.
+func EventText(e client.TraceEvent, title, label func(native string) string) string {
 	text := e.Detail
 	switch rest, routed := strings.CutPrefix(text, "through exchange "); {
 	case e.Kind == api.TracePublished && routed:
 		exchange, _, _ := strings.Cut(rest, " ")
-		text = "through exchange " + vhost.Original(exchange, nil) + rest[len(exchange):]
+		text = "through exchange " + label(exchange) + rest[len(exchange):]
 	case e.Kind == api.TraceMoved:
 		text = "to " + title(text)
 	case e.Kind == api.TraceDead:

@@ -107,7 +107,8 @@ func printEvents(w io.Writer, t client.Timeline, v view.Trace, title func(string
 		if e.Repeats > 0 {
 			kind += fmt.Sprintf(" ×%d", e.Repeats+1)
 		}
-		rows = append(rows, []string{v.Events[i].At, kind, title(e.Queue), e.Message.String(), view.EventBy(e), view.EventText(e, title)})
+		text := view.EventText(e, title, func(exchange string) string { return vhost.Original(exchange, nil) })
+		rows = append(rows, []string{v.Events[i].At, kind, title(e.Queue), e.Message.String(), view.EventBy(e), text})
 	}
 	return tableWithErrors(w, []string{"TIME", "EVENT", "QUEUE", "MESSAGE", "CLIENT", "DETAIL"}, rows, "DETAIL")
 }
