@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -35,14 +36,18 @@ type queueData struct {
 	FromPolicy             string // the settings that they have set
 }
 
-// settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
-func (c *caller) settingsOf(info *client.QueueInfo) (all []setting) {
+// settingsOf returns the settings of a queue that differ from the defaults or come from a policy, as its form
+// has them.
+func (c *caller) settingsOf(info *client.QueueInfo, fromPolicy ...string) (all []setting) {
 	q := settings.Of(info)
 	for _, s := range settings.All {
 		value := s.Format(s.Get(q))
 		switch {
-		case s.Get(q) == s.DefaultValue(), s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set: // it has no effect then
+		case s.Get(q) == s.DefaultValue() && !slices.Contains(fromPolicy, s.Flag),
+			s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set: // it has no effect then
 			continue
+		case s.Kind == settings.Switch && s.Get(q) == s.DefaultValue():
+			value = "off"
 		case s.Kind == settings.Switch:
 			value = "on"
 		case s.Kind == settings.Name && vhost.Of(info.Name).Has(value):
@@ -88,7 +93,8 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		chosen := declaration.PolicyOf(labels)
 		d.Policy, d.OperatorPolicy = chosen.Policy, chosen.Operator
-		d.FromPolicy = strings.Join(declaration.FromPolicy(&q, labels), ", ")
+		fromPolicy := declaration.FromPolicy(&q, labels)
+		d.Settings, d.FromPolicy = c.settingsOf(&q, fromPolicy...), strings.Join(fromPolicy, ", ")
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {

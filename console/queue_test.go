@@ -21,6 +21,11 @@ func TestQueuePageNamesThePolicies(t *testing.T) {
 	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap.*Set by a policy: breaker", render(t, view{Page: "queue", Data: d}))
 }
 
+func TestQueuePageShowsADefaultThatAPolicyHasSet(t *testing.T) {
+	require.ElementsMatch(t, []setting{{"--failure-limit", "10"}, {"--retry", "exponential"}, {"--drop-dead-letters", "off"}},
+		new(caller).settingsOf(&client.QueueInfo{}, "failure-limit", "retry", "drop-dead-letters"))
+}
+
 func TestQueuePageShowsOptionsAsSettings(t *testing.T) {
 	d := queueData{QueueInfo: client.QueueInfo{Name: "jobs"}}
 	require.Empty(t, new(caller).settingsOf(&d.QueueInfo))
