@@ -23,7 +23,8 @@ func TestTextsOfTheClusterGetTheNamesOfAMQP(t *testing.T) {
 	} {
 		require.Equal(t, want, blankNames.Translate(text, exists))
 	}
-	for _, text := range []string{`queue "orders.dlq"`, "dial vhost.example.com", "“vhost.shop.x”", "run `ferry explain vhost.shop.x`", "on vhost.shop.>", vhost.Default.Map("c d")} {
+	for _, text := range []string{`queue "orders.dlq"`, "dial vhost.example.com", "“vhost.shop.x”", "run `ferry explain vhost.shop.x`", "on vhost.shop.>",
+		`with key "vhost.shop.x"`, `the key "a\" vhost.shop.x"`, "“an error\nat vhost.shop.x”", vhost.Default.Map("c d")} {
 		require.Equal(t, text, blankNames.Translate(text, exists))
 	}
 }

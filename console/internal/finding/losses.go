@@ -164,5 +164,5 @@ func newestDeadLetter(ctx context.Context, conn *client.Conn, queue string, ago 
 	if last.Death == nil {
 		return ""
 	}
-	return fmt.Sprintf("The last is %v: %s", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
+	return fmt.Sprintf("The last is %v: “%s”", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
 }

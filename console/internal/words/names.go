@@ -39,11 +39,11 @@ func (n Names) Title(native string) string {
 	return Quote(n.Label(native))
 }
 
-// pieces matches a result of Quote, a command, or a word that may be a native name.
-var pieces = regexp.MustCompile("“.*?”|\\bferry [a-z][^`\n]*|" + `"[\w.-]+"|[\w.-]*[\w-]`)
+// pieces matches a result of Quote, a command, a routing key, or a word that may be a native name.
+var pieces = regexp.MustCompile("“[^”]*”|\\bferry [a-z][^`\n]*|" + `\bkey "(?:\\.|[^"])*"|"[\w.-]+"|[\w.-]*[\w-]`)
 
-// Translate replaces the native names of AMQP in a text of the cluster with their titles. Commands stay as they
-// are. So does a word such as vhost.example.com, unless its vhost exists.
+// Translate replaces the native names of AMQP in a text of the cluster with their titles. Commands and keys
+// stay as they are. So does a word such as vhost.example.com, unless its vhost exists.
 func (n Names) Translate(text string, exists func(vhost.Name) bool) string {
 	return pieces.ReplaceAllStringFunc(text, func(piece string) string {
 		native := strings.Trim(piece, `"`)
