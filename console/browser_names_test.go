@@ -35,7 +35,7 @@ func (u user) declareShop(n *amqptest.Node, v vhost.Name, suffix string) {
 	declare(dead, failed, nil, nil)
 	declare(events, payments, amqp.Table{"alternate-exchange": dead}, amqp.Table{"x-dead-letter-exchange": dead})
 	for range 2 {
-		require.NoError(u, ch.Publish(events, "paid", false, false, amqp.Publishing{Body: []byte("an order")}))
+		require.NoError(u, ch.Publish(events, "paid", false, false, amqp.Publishing{Body: []byte("an order"), CorrelationId: "<marquee>"}))
 	}
 	require.Eventually(u, func() bool {
 		d, got, _ := ch.Get(payments, false)
@@ -50,7 +50,7 @@ var nativeName = regexp.MustCompile(`.*(vhost\.\w|--[0-9a-f]{16}).*`)
 // walk reads all pages and forms to which links and buttons lead, and fails if one shows a native name.
 func (u user) walk() (seen map[string]bool) {
 	seen = map[string]bool{"": true}
-	for next := []string{""}; len(next) > 0; next = next[1:] {
+	for next := []string{"", "trace?find=%3Cmarquee%3E", "trace?find=nothing"}; len(next) > 0; next = next[1:] {
 		require.Less(u, len(seen), 500)
 		// Parsing a page takes a small part of the time to draw it.
 		texts := u.eval(fmt.Sprintf(`var request = new XMLHttpRequest(); request.open("GET", %q, false); request.send();
@@ -88,7 +88,7 @@ func TestConsoleUsesTheNamesOfAMQP(t *testing.T) {
 	u.sees("#findings", "2 queues have dead letters")
 	u.sees("#findings", "“failed” in vhost “shop”")
 	seen := u.walk()
-	for _, path := range []string{"exchanges/vhost.shop.events", "dead/vhost.shop.failed", "do/settings?queue=vhost.shop.payments"} {
+	for _, path := range []string{"flow", "exchanges/vhost.shop.events", "dead/vhost.shop.failed", "do/settings?queue=vhost.shop.payments"} {
 		require.True(t, seen[path], path)
 	}
 	for _, list := range []string{"queues", "dead", "exchanges", "schedules"} {
@@ -125,4 +125,12 @@ func TestConsoleUsesTheNamesOfAMQP(t *testing.T) {
 	u.press("Delete")
 	u.fill("typed", "gift cards")
 	u.confirm("“gift cards” in vhost “shop” is deleted.")
+
+	u.declareShop(n, vhost.Default, ".dlq")
+	u.visit("queues?vhost=/")
+	u.sees("tbody", "failed.dlq")
+	u.visit("exchanges/amq.topic")
+	u.press("New binding")
+	u.fill("destination", "failed.dlq")
+	u.confirm("“failed.dlq” is bound to “amq.topic”")
 }

@@ -122,12 +122,15 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 	}
 	receipt, err := conn.Publish(ctx, "invoices", client.Message{Body: []byte(text + "\u202egpj.exe"), CorrelationID: text})
 	require.NoError(t, err)
+	long, err := conn.Publish(ctx, longName, client.Message{})
+	require.NoError(t, err)
 	pages := map[string]string{
 		"overview": "", "queues": "queues", "queue": "queues/emails", "messages": "queues/invoices/messages", "message": "messages/" + receipt.ID.String() + "?queue=invoices",
 		"dead": "dead", "topics": "topics", "topic": "topics/events", "exchanges": "exchanges", "exchange": "exchanges/shop", "schedules": "schedules",
 		"cluster": "cluster", "shards": "shards", "design": "design?rate=200&handler=80ms", "failure": "nothing",
 		"long-queue": "queues/" + longName, "long-messages": "queues/" + longName + "/messages", "long-letters": "dead/" + longName + ".dlq",
 		"long-topic": "topics/" + longTopic, "long-exchange": "exchanges/" + longExchange,
+		"flow": "flow", "long-flow": "flow?queue=" + longName, "long-trace": "trace?find=" + long.ID.String(), "no-trace": "trace?find=" + longName,
 	}
 	b := startBrowser(t)
 	b.open(node, "")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/queueform"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
@@ -85,10 +86,22 @@ func (t *task) vhostOf(fields []*form.Field) vhost.Name {
 	if listed := vhost.Name(t.back.Query().Get("vhost")); v == "" && slices.Contains(t.by.vhosts(), listed) {
 		v = listed
 	}
+	if v == "" && t.by.renamedInDefault() {
+		v = vhost.Default
+	}
 	if slices.ContainsFunc(names, func(native string) bool { return t.by.native(v, t.by.typed(v, native)) != native }) {
 		return ""
 	}
 	return v
+}
+
+// renamedInDefault reports whether a queue of the vhost / has an AMQP name, such as orders.dlq, that is not its
+// native name.
+func (c *caller) renamedInDefault() bool {
+	s := c.sampler.last()
+	return s != nil && slices.ContainsFunc(s.queues, func(q status.Queue) bool {
+		return vhost.IsHashed(q.Name) && vhost.Of(q.Name) == vhost.Default
+	})
 }
 
 // nameLabels returns the labels with which a new queue or exchange keeps the name that the user has typed.

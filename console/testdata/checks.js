@@ -75,9 +75,9 @@ function column(selector, title) {
   return texts(`${selector} tbody tr > :nth-child(${head.cellIndex + 1})`);
 }
 
-// withoutSorting returns the headings of columns that do not sort.
+// withoutSorting returns the headings of columns that do not sort. A timeline has only one order.
 function withoutSorting() {
-  return every("thead th").filter(th => th.innerText && !th.querySelector("a[href*='sort=']")).map(nameOf);
+  return every("thead th").filter(th => th.innerText && !th.closest("#timeline") && !th.querySelector("a[href*='sort=']")).map(nameOf);
 }
 
 // beyondTheEdge returns the elements that the user would have to scroll sideways for.
