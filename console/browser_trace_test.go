@@ -46,7 +46,7 @@ func TestFindingAMessageInABrowser(t *testing.T) {
 	u.sees("#none", "No recent message")
 	u.sees("#reach", "reaches back")
 	require.False(t, u.has("#injected"))
-	u.click("#older a", "payments")
+	u.click("#older a", "“payments")
 	u.sees("#none", "No message matches")
 	u.click("[name=known]", "")
 	u.do(chromedp.KeyEvent(kb.End + kb.Backspace + kb.Enter))
