@@ -13,6 +13,8 @@ import (
 const (
 	// A consumer that holds a message for longer, and settles none, is marked.
 	stuckAfter = 10 * time.Second
+	// So is one with this many failures since it connected, if they outnumber its acks.
+	failsAfter = 10
 )
 
 // clientRow is a consumer or a connection.
@@ -73,7 +75,7 @@ func consumersOf(r *http.Request, conn *client.Conn, queue string) clientList {
 		case i.Node == "":
 			r.State, r.Class = "not connected", "blocked"
 		default:
-			r.State, r.Class = workState(&r)
+			r.State, r.Class = workState(&r, i.Workload)
 		}
 		return r
 	})
@@ -87,17 +89,19 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
 		r.Published = float32(i.PublishSpeed)
-		r.State, r.Class = workState(&r)
+		r.State, r.Class = workState(&r, i.Workload)
 		return r
 	})
 }
 
-func workState(r *clientRow) (text, class string) {
+func workState(r *clientRow, w client.Workload) (text, class string) {
 	switch {
 	case r.Speed == 0 && r.Oldest >= stuckAfter:
 		return "settles nothing", "blocked"
 	case r.Held == 0 && r.Speed+r.Published == 0:
 		return "idle", ""
+	case w.Speed > 0 && w.Failed >= failsAfter && 2*w.Failed > w.Settled:
+		return "most attempts failed", "blocked"
 	}
 	return "works", "good"
 }

@@ -56,3 +56,14 @@ func TestPagesShowTheUsersOfDoors(t *testing.T) {
 	d.Clients.Rows = []clientRow{{User: "ann", Door: "sqs", Addr: "192.0.2.7"}}
 	require.Regexp(t, "<td>ann</td><td>sqs</td>.*192.0.2.7", pageOf(t, "cluster", d))
 }
+
+func TestAConsumerThatMostlyFailsIsMarked(t *testing.T) {
+	for w, want := range map[client.Workload]string{
+		{Settled: 100, Failed: 90, Speed: 9}: "most attempts failed",
+		{Settled: 100, Failed: 20, Speed: 9}: "works",
+		{Settled: 1, Failed: 1, Speed: 1}:    "works",
+	} {
+		got, _ := workState(&clientRow{Speed: float32(w.Speed)}, w)
+		require.Equal(t, want, got)
+	}
+}
