@@ -138,14 +138,15 @@ func (a *app) otherVhosts(ctx context.Context, conn *client.Conn, kind, name str
 	if a.vhost != "" {
 		meant = a.vhost.Map(name)
 	}
+	atOnce := []client.ReadOption{client.Stale(), client.MissingShards(new([]string))} // advice does not wait for a leader
 	for _, prefix := range []string{meant, vhost.Default.Map(name), vhost.Root} {
 		var natives []string // a list ends with an empty name at an error
 		if kind == "exchange" {
-			for e := range conn.Exchanges(ctx, prefix) {
+			for e := range conn.Exchanges(ctx, prefix, atOnce...) {
 				natives = append(natives, e.Name)
 			}
 		} else {
-			for q := range conn.Queues(ctx, prefix) {
+			for q := range conn.Queues(ctx, prefix, atOnce...) {
 				natives = append(natives, q.Name)
 			}
 		}
