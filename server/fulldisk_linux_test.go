@@ -164,10 +164,14 @@ func TestFullDiskIsDrained(t *testing.T) {
 			stored := s.publishUntilAlarm()
 			require.Greater(t, stored, int64(500))
 			s.stop()
-			for _, c := range s.confs {
+			for i, c := range s.confs {
 				free, total, err := diskspace.Of(c.Data)
 				require.NoError(t, err)
-				require.Greater(t, free, c.DiskLow.Of(total)/2, c.Node)
+				least := c.DiskLow.Of(total) / 2
+				if x.disks[i] < x.disks[len(x.disks)/2] { // it may write past its alarm while the majority needs it
+					least = 0
+				}
+				require.Greater(t, free, least, c.Node)
 				smalldisk.Fill(t, filepath.Dir(c.Data))
 			}
 			s.start()
