@@ -90,8 +90,11 @@ type QueueInfo struct {
 	unreadyBytes, refusedLetters, refusedBytes uint64 // see api.QueueInfo
 }
 
-// ReadyBytes returns the part of Bytes that ready messages have. An older node may count all bytes as ready.
-func (q QueueInfo) ReadyBytes() uint64 { return q.Bytes - q.unreadyBytes }
+// ReadyBytes returns the part of Bytes that ready messages have. While the queue has other messages too, that
+// is known only with a limit of ready messages or bytes, and from machine version 5 on for an AMQP queue.
+func (q QueueInfo) ReadyBytes() (bytes uint64, known bool) {
+	return q.Bytes - q.unreadyBytes, q.unreadyBytes > 0 || q.Leased+q.Scheduled+q.Retrying+q.Parked == 0
+}
 
 // QueueLimit is a limit of a queue, how much of it is used, and what the queue does when it is reached.
 type QueueLimit = api.QueueLimit
@@ -103,7 +106,7 @@ func (q QueueInfo) Limits() []QueueLimit {
 		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules},
 		api.QueueUse{
 			Messages: q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked, Bytes: q.Bytes,
-			Ready: q.Ready, ReadyBytes: q.ReadyBytes(), RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
+			Ready: q.Ready, ReadyBytes: q.Bytes - q.unreadyBytes, RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
 		})
 }
 

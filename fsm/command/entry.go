@@ -166,6 +166,9 @@ func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 // SlowsEndlessRetries reports whether a message that SQS nacks again and again lets others pass.
 func (v Version) SlowsEndlessRetries() bool { return v >= 4 }
 
+// ReportsUnreadyBytes reports whether an AMQP queue without a limit has api.QueueInfo.UnreadyBytes too.
+func (v Version) ReportsUnreadyBytes() bool { return v >= 5 }
+
 // ProbesFreshMessages reports whether a half-open breaker prefers the messages with the fewest attempts.
 func (v Version) ProbesFreshMessages() bool { return v >= 5 }
 

@@ -355,7 +355,9 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	}
 	i.Redelivered, i.Taken, i.Copies = q.redelivered, q.taken, q.copies
 	i.Groups, i.GroupsParked = q.groups()
-	i.UnreadyBytes = q.bytes() - q.readyUse().bytes
+	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set || *q.version >= 5 && q.options.labels[vhost.DeclarationLabel] != "" {
+		i.UnreadyBytes = q.bytes() - q.readyUse().bytes
+	}
 	i.UniqueIDs, _ = q.countJobs()
 	i.Replaced, i.AMQPDeclaration = q.replaced, q.options.labels[vhost.DeclarationLabel]
 	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set {

@@ -59,10 +59,9 @@ type QueueInfo struct {
 	UniqueIDs uint64 // taken by unique jobs now
 	Replaced  uint64 // unique jobs that newer ones have replaced
 
-	UnreadyBytes uint64 // of the messages that are not ready; included in Bytes; up to 0.4.0 only with a limit
-
 	// Only with a limit of ready messages or bytes:
 
+	UnreadyBytes   uint64 // of the messages that are not ready; included in Bytes; from version 5 on of every AMQP queue
 	RefusedLetters uint64 // dead letters that wait for a full target, and take the room of new messages
 	RefusedBytes   uint64 // of these letters
 
