@@ -35,6 +35,12 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 		if u.was.Rules.DeadLetterRoute.Set && u.Queue.DeadLetterRoute == nil && u.Queue.DropDeadLetters {
 			dropping = append(dropping, name)
 		}
+		_, limited := PolicyOf(u.Queue.Labels).Settings.Get("failure-limit")
+		if !limited && slices.Contains(u.flags, "failure-limit") && u.Queue.DeadLetterRoute != nil && policy.ReadLabels(u.Native, u.Queue.Labels).Type == policy.Quorum {
+			if letters, err := conn.Queue(ctx, u.was.DeadLetter); err != nil || letters.Ready > 0 { // in doubt, warn
+				losses = append(losses, fmt.Sprintf("queue %q: its dead letters that wait for a route can be deleted permanently", name))
+			}
+		}
 		if plan, err := settings.Pick(&u.Queue, u.flags...).Plan(ctx, conn, u.was); err == nil {
 			for _, text := range plan.Losses {
 				losses = append(losses, fmt.Sprintf("queue %q: %s", name, text))

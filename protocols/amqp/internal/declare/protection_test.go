@@ -142,6 +142,9 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 		c.sendAndReject("q") // it is dropped, as in RabbitMQ
 		require.Eventually(t, func() bool { q := infoOf(t, n, "q.dlq"); return q.Published == 2 && q.Acked > 0 }, amqptest.Patience, 10*time.Millisecond)
 		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready, kind)
+		losses, err := declaration.Losses(t.Context(), n.Conn, "/", func(x *access.Extras) { x.Policies = nil })
+		require.NoError(t, err)
+		require.Equal(t, kind == "quorum", len(losses) > 0, "only a quorum queue drops it without the policy: %v", losses)
 		run(t, c.Channel, queue("failed", durable), bind("amq.fanout", "failed", ""))
 		c.expect("failed", "nacked")
 	}
