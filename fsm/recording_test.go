@@ -35,10 +35,13 @@ func TestRecordLogs(t *testing.T) {
 	for name, logs := range map[string][]recorded.Log{
 		"scripts": scripts, "traffic": recordTraffic(t), "limits": recordTests(t, testsOfLimits, false),
 		"users": recordTests(t, testsOfUsers, false), "upgrades": recordTests(t, testsOfUpgrades, true),
-		"histories": readLogs(t, filepath.Join(folder, "histories.gob.gz")),
+		"histories": readLogs(t, filepath.Join(folder, "histories.gob.gz")), "breakers": recordOutages(t),
 	} {
 		for k := range logs {
-			setOutcomes(t, &logs[k], name == "users" || name == "histories")
+			if name == "users" || name == "histories" {
+				logs[k].SnapshotAt = len(logs[k].Entries)/2 + 1
+			}
+			setOutcomes(t, &logs[k])
 		}
 		if t.Failed() {
 			t.FailNow()
@@ -72,9 +75,9 @@ func recordEntry(l *recorded.Log) func(*state, []byte) {
 // digestBytes is the length of the recorded digests and hashes.
 const digestBytes = 4
 
-// setOutcomes applies a log and records the outcome of each entry. With snapshot, it also records
-// the snapshot in the middle.
-func setOutcomes(t *testing.T, l *recorded.Log, snapshot bool) {
+// setOutcomes applies a log and records the outcome of each entry, and the snapshot that SnapshotAt
+// asks for.
+func setOutcomes(t *testing.T, l *recorded.Log) {
 	s := newState(l.Group)
 	for i := range l.Entries {
 		e := &l.Entries[i]
@@ -88,12 +91,12 @@ func setOutcomes(t *testing.T, l *recorded.Log, snapshot bool) {
 		setOutcome(e, s, &a)
 		hash := s.Hash()
 		e.Digest, e.Hash = e.Digest[:digestBytes], hash[:digestBytes]
-		if snapshot && i == len(l.Entries)/2 {
+		if i+1 == l.SnapshotAt {
 			var b bytes.Buffer
 			if _, err := s.Snapshot().WriteTo(&b); err != nil {
 				t.Fatal(err)
 			}
-			l.Snapshot, l.SnapshotAt = b.Bytes(), i+1
+			l.Snapshot = b.Bytes()
 		}
 	}
 	if err := s.Check(); err != nil {
@@ -186,6 +189,9 @@ var testsOfUsers = []namedTest{
 	{"passwords and vhosts", TestOlderClientErasesOnlyThePasswordsOfRemovedUsers},
 	{"removed password", TestRemovedPasswordIsARevocation},
 	{"author of a policy", removeAuthorOfPolicy},
+	{"protection", protectQueues},
+	{"prefixes", usePrefixPermissions},
+	{"consistent hashing", hashKeys},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -193,6 +199,10 @@ var testsOfUpgrades = []namedTest{
 	{"declarations", TestDeclaringAQueueAgainStopsNoDeadLetter},
 	{"endless failures", TestTakenMessageThatFailsWithoutEndLetsOthersPass},
 	{"forwarded letters", TestRoutedLetterKeepsItsOriginFromVersion4On},
+	{"operator policies", TestAnOperatorPolicyBindsFromVersion5},
+	{"owners of policies", TestOnlyTheFeedsOfPoliciesOutliveTheirOwner},
+	{"parts of rights", TestPartsOfRightsNeedVersion5AndSurviveOlderClients},
+	{"quorum queues", TestMessageThatFailsWithoutEndGoesToTheBackOfAQuorumQueue},
 	{"purge of IDs", TestPurgeRemovesDeduplicationIDsOnlyWithItsFlag},
 	{"redrive", TestRedrivePushesNothingOutFromVersion4On},
 }
@@ -261,6 +271,91 @@ func removeAuthorOfPolicy(t *testing.T) {
 	d.setUsers(tenant)
 	use("early")
 	use("late")
+}
+
+// protectQueues declares queues under an operator policy with backoff, a failure limit and a breaker. Their
+// messages fail until the breakers open, and a user who is no administrator tries to lift the policy.
+func protectQueues(t *testing.T) {
+	const definition = `{"breaker":true,"failure-limit":10,"max-length":100,"retry":"exponential"}`
+	d, all := newUsersDriver(t), []string{">"}
+	d.setUsers(access.User{Name: "ops", Admin: true}, access.User{Name: "ann", Publish: all, Consume: all, Manage: all})
+	extras := access.Extras{Policies: []access.Policy{
+		{Vhost: "/", Name: "protect", Pattern: ".*", Definition: []byte(definition), Owner: "ops", Operator: true},
+	}}
+	d.ok(&command.AccessSet{Revision: d.s.access.Rules.Revision(), Extras: extras.Encode()})
+	settings := api.QueueSettings{Breaker: true, FailureLimit: 10, Retry: api.RetryExponential}
+	for _, queue := range []string{"classic", "quorum", "late"} {
+		label := fmt.Sprintf(`{"operator_policy":"protect",%q:%s}`, vhost.PolicyField, definition)
+		if queue == "quorum" {
+			label = `{"x-queue-type":"quorum",` + label[1:]
+		}
+		options := api.QueueOptions{Labels: declaredAs(label), Rules: api.QueueRules{MaxReady: api.LimitOf(100)}}
+		d.do(&command.QueueCreate{OpHeader: d.as("ann"), Queue: queue, Escapes: "protect"})
+		d.ok(&command.QueueCreate{OpHeader: d.as("ann"), Queue: queue, Settings: settings, Options: options})
+		d.ok(&command.Publish{OpHeader: d.as("ann"), Queue: queue, Count: 20, Records: testRecords(20, 4)})
+		var items []api.SettleItem
+		for i, e := range d.ok(&command.Take{OpHeader: d.as("ann"), Queue: queue, MaxMessages: 11, QueueLease: true, Door: "amqp"}).Effects {
+			if i == 0 {
+				d.do(&command.Unread{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Node: "n", Client: "c", NoMemory: true})
+			} else if e.Token != 0 {
+				items = append(items, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Action: api.ActionNack, Reason: api.ReasonMessage})
+			}
+		}
+		d.ok(&command.Settle{OpHeader: d.as("ann"), Items: items})
+		if b := d.queue(queue).Breaker; b.State != api.BreakerIsOpen {
+			t.Errorf("the breaker of %s is not open: %+v", queue, b)
+		}
+		d.do(&command.QueueUpdate{OpHeader: d.as("ann"), Queue: queue})
+		d.do(&command.QueueOptions{OpHeader: d.as("ann"), Queue: queue, Change: api.OptionsChange{RemoveRules: api.RuleMaxReady}})
+		d.do(&command.QueueOptions{OpHeader: d.as("ann"), Queue: queue, Change: api.OptionsChange{RemoveLabels: []string{vhost.DeclarationLabel}}})
+		d.lease += 6000
+	}
+	d.ok(&command.QueueUpdate{OpHeader: d.as("ops"), Queue: "classic"})
+}
+
+// usePrefixPermissions lets a user with prefixes and parts of rights use names inside and outside of them, before
+// and after the rights shrink.
+func usePrefixPermissions(t *testing.T) {
+	d := newUsersDriver(t)
+	for _, rights := range []string{
+		`"publish":["job**"],"consume":["job**"],"manage":["job**","bind:other"]`,
+		`"publish":["jobs-**"],"consume":["jobs-a**"],"manage":["bind:job**"]`,
+	} {
+		document := `{"users":[{"name":"ann",` + rights + `},{"name":"ops","admin":true}]}`
+		d.ok(&command.AccessSet{Revision: d.s.access.Rules.Revision(), Document: []byte(document), Extras: new(access.Extras).Encode(), Whole: true})
+		for _, queue := range []string{"job", "jobs-a", "jobs-b.eu", "other"} {
+			d.do(&command.QueueCreate{OpHeader: d.as("ann"), Queue: queue})
+			d.do(&command.QueueCreate{OpHeader: d.as("ops"), Queue: queue})
+			d.do(&command.ExchangeCreate{OpHeader: d.as("ann"), Name: "job-events", Exchange: api.Exchange{Type: api.ExchangeTopic}})
+			d.do(&command.Bind{OpHeader: d.as("ann"), Binding: api.Binding{Source: "job-events", Destination: queue, Key: "#"}})
+			d.do(&command.Route{OpHeader: d.as("ann"), Count: 1, Records: routedMessage(t, record.Message{}, "job-events", "key")})
+			d.do(&command.Publish{OpHeader: d.as("ann"), Queue: queue, Count: 1, Records: testRecords(1, 4)})
+			d.do(&command.Consume{OpHeader: d.as("ann"), Queue: queue, Consumer: 1, CreditMessages: 1})
+			d.do(&command.QueuePurge{OpHeader: d.as("ann"), Queue: queue})
+		}
+	}
+}
+
+// hashKeys routes the same keys through a consistent-hash exchange while it gains bindings.
+func hashKeys(t *testing.T) {
+	d := newUsersDriver(t)
+	d.ok(&command.ExchangeCreate{OpHeader: d.as(""), Name: "by-header", Exchange: api.Exchange{Type: api.ExchangeConsistentHash, HashHeader: "customer"}})
+	d.ok(&command.ExchangeCreate{OpHeader: d.as(""), Name: "by-id", Exchange: api.Exchange{Type: api.ExchangeConsistentHash, HashProperty: "message_id"}})
+	d.ok(&command.ExchangeCreate{OpHeader: d.as(""), Name: "by-key", Exchange: api.Exchange{Type: api.ExchangeConsistentHash}})
+	for weight := 1; weight <= 4; weight++ {
+		queue := fmt.Sprint("part", weight)
+		d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: queue})
+		d.ok(&command.Consume{OpHeader: d.as(""), Queue: queue, Consumer: 1, CreditMessages: 100})
+		for _, exchange := range []string{"by-header", "by-id", "by-key"} {
+			d.ok(&command.Bind{OpHeader: d.as(""), Binding: api.Binding{Source: exchange, Destination: queue, Key: fmt.Sprint(weight)}})
+			d.do(&command.Route{OpHeader: d.as(""), Count: 1, Records: routedMessage(t, record.Message{}, exchange, "key")})
+		}
+		var records []byte
+		for key := range 20 {
+			records = append(records, routedMessage(t, record.Message{}, "by-key", fmt.Sprint("customer-", key))...)
+		}
+		d.ok(&command.Route{OpHeader: d.as(""), Count: 20, Records: records})
+	}
 }
 
 // reachLimitsOfSession makes one consumer and one request more than a session can have.

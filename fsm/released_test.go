@@ -24,6 +24,7 @@ var releases = []release{
 	{2, command.KindAccessSet, api.CauseUnreadable, nil},
 	{3, command.KindScheduleTick, api.CauseIDTaken, nil},
 	{4, command.KindQueueChange, api.CauseTooLarge, nil},
+	{5, command.KindQueueChange, api.CauseTooLarge, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During
