@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"slices"
-	"strings"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
@@ -18,30 +18,39 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// A client translates RabbitMQ's files and policies into settings by itself. One of 0.4.0 leaves out what
-// machine version 5 has added, and then sends the difference as a change. This file refuses those changes.
+// A client translates RabbitMQ's files and policies into settings by itself. An older one leaves out what later
+// machine versions have added, and then sends the difference as a change. This file refuses those changes.
 // It does not ignore them, because a change that the user has meant looks the same.
+//
+// A new key of policies needs only its version in the table of package policy. A new setting needs nothing: it is
+// a field of api.QueueRules, which a client removes only by name.
 
-// versionGuarded is the machine version whose additions this file guards.
-const versionGuarded command.Version = 5
+// versionQuorum is the machine version that added priorities of quorum queues, vhost.BindingKeysLabel and
+// consistent hashing, none of which is a key.
+const versionQuorum command.Version = 5
 
-// oldPolicyKeys are the keys that 0.4.0 knows. The list never grows.
-var oldPolicyKeys = strings.Fields(`message-ttl expires max-length max-length-bytes overflow delivery-limit dead-letter-exchange
-	dead-letter-routing-key dead-letter-strategy alternate-exchange max-age stream-max-segment-size-bytes stream-filter-size-bytes
-	initial-cluster-size target-group-size queue-leader-locator queue-master-locator queue-mode queue-version max-in-memory-length
-	max-in-memory-bytes max-priority consumer-timeout ha-mode ha-params ha-sync-mode ha-sync-batch-size ha-promote-on-shutdown
-	ha-promote-on-failure`)
+// versionGap is the machine versions that are active, and that a client does not know.
+type versionGap struct{ known, active command.Version }
 
-// errOldClient has CodeInvalid, because these clients try again after CodeConflict or CodeUnsupported.
+// gapIn returns the versions of a shard that the client does not know. Clients up to 0.4.0 name no version.
+func (c *conn) gapIn(sh *shard) versionGap {
+	return versionGap{max(c.knows, command.VersionPolicies), sh.version()}
+}
+
+func (g versionGap) isEmpty() bool { return g.known >= g.active }
+
+func (g versionGap) has(v command.Version) bool { return g.known < v && v <= g.active }
+
+// policyKeys returns the keys whose effect the client does not know.
+func (g versionGap) policyKeys() []string { return policy.KeysAdded(int(g.known), int(g.active)) }
+
+// errOldClient has CodeInvalid, because old clients try again after CodeConflict or CodeUnsupported.
 func errOldClient(what string) error {
-	return transport.Errorf(api.CodeInvalid, "this client does not know %s, which the change could erase: use a ferry or Go client newer than 0.4.0", what)
+	return transport.Errorf(api.CodeInvalid, "this client does not know %s, which the change could erase: upgrade ferry or the Go client", what)
 }
 
 // checkOldClient returns an error if an allowed command would erase something that its client does not know.
 func (in *intake) checkOldClient(x command.Command) error {
-	if in.c.knows >= versionGuarded {
-		return nil
-	}
 	switch x := x.(type) {
 	case *command.QueueChange:
 		return in.checkOldChange(x.Queue, &x.Change)
@@ -55,12 +64,8 @@ func (in *intake) checkOldClient(x command.Command) error {
 	return nil
 }
 
-// readGuarded reads a queue or exchange, unless it is missing or its shard has nothing to guard yet. It waits
-// for another node only if this one has no replica.
+// readGuarded reads a queue or exchange, unless it is missing. It waits for another node only if this one has no replica.
 func (in *intake) readGuarded(kind, name string, into any) error {
-	if in.shard.version() < versionGuarded {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(in.c.ctx, replicaTimeout)
 	defer cancel()
 	q := transport.Query{Kind: kind, Name: name, Group: in.shard.id, Stale: true, WithQueue: true}
@@ -74,6 +79,10 @@ func (in *intake) readGuarded(kind, name string, into any) error {
 }
 
 func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
+	gap := in.c.gapIn(in.shard)
+	if gap.isEmpty() {
+		return nil
+	}
 	var has transport.LabelList
 	if err := in.readGuarded(transport.QueryLabels, queue, &has); err != nil || has.Queue == nil {
 		return err
@@ -85,20 +94,18 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	}
 	maps.Copy(after, policy.LabelMap(c.Options.Set.Labels))
 	was, next := policy.ReadLabels(queue, before), policy.ReadLabels(queue, after)
-	for key := range was.Definition.Without(oldPolicyKeys...).All() {
-		if _, stays := next.Definition.Get(string(key)); !stays {
-			return errOldClient(fmt.Sprintf("the key %.64q of the queue's policy", key))
-		}
-	}
-	changed, kept := changedSettings(has.Queue, c), policySettings(after)
-	for key := range policySettings(before).All() {
-		if _, stays := kept.Get(string(key)); !stays || changed[string(key)] { // a file can reset it and keep the label
-			return errOldClient(fmt.Sprintf("the key %.64q of the queue's policy", key))
+	given, kept := policySettings(before), policySettings(after)
+	for _, key := range gap.policyKeys() {
+		switch {
+		case dropsKey(was.Definition, next.Definition, key), dropsKey(given, kept, key),
+			hasKey(given, key) && changesSetting(has.Queue, c, key): // a file can reset it and keep the label
+			return errOldClient(fmt.Sprintf("the key %q of the queue's policy", key))
+		case was.HasArgument(key) && !next.HasArgument(key):
+			return errOldClient("the queue's argument " + policy.Argument(key))
 		}
 	}
 	switch {
-	case slices.ContainsFunc(policy.RetryKeys, func(key string) bool { return was.HasArgument(key) && !next.HasArgument(key) }):
-		return errOldClient("the queue's delayed retry")
+	case !gap.has(versionQuorum):
 	case was.Type == policy.Quorum && !has.Queue.Rules.OrNone().MaxPriority.Set && c.Options.Set.Rules.MaxPriority == api.Limit{Set: true}:
 		return errOldClient("the priorities of a quorum queue")
 	case before[vhost.BindingKeysLabel] != "" && after[vhost.BindingKeysLabel] == "":
@@ -107,34 +114,36 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	return nil
 }
 
+func hasKey(t table.Table, key string) bool {
+	_, has := t.Get(key)
+	return has
+}
+
+func dropsKey(before, after table.Table, key string) bool {
+	return hasKey(before, key) && !hasKey(after, key)
+}
+
 // policySettings returns the policy.SettingKeys that a queue has got from its policies.
 func policySettings(labels map[string]string) table.Table {
 	declared, _ := table.FromJSON([]byte(labels[vhost.DeclarationLabel])) // a native queue has none
 	field, _ := declared.Get("policy_settings")
-	settings, _ := field.Table()
-	return settings
+	given, _ := field.Table()
+	return given
 }
 
-// changedSettings reports for each of policy.SettingKeys whether a change replaces its value.
-func changedSettings(q *api.QueueInfo, c *api.QueueChange) map[string]bool {
-	was, rules := q.Settings, q.Rules.OrNone()
-	next, nextRules := c.SettingsFrom(was), rules.With(c.Options.Set.Rules, c.Options.RemoveRules)
-	return map[string]bool{
-		"retry":             next.Retry != was.Retry,
-		"retry-base":        next.RetryBaseMs != was.RetryBaseMs,
-		"retry-max":         next.RetryMaxMs != was.RetryMaxMs,
-		"retry-factor":      next.RetryFactor != was.RetryFactor,
-		"failure-limit":     next.FailureLimit != was.FailureLimit,
-		"breaker":           next.Breaker != was.Breaker,
-		"dispatch-rate":     next.DispatchRate != was.DispatchRate,
-		"dispatch-burst":    next.DispatchBurst != was.DispatchBurst,
-		"drop-dead-letters": nextRules.DropDeadLetters != rules.DropDeadLetters,
-		"dlq-ttl":           nextRules.DeadLetterTTLMs != rules.DeadLetterTTLMs,
-	}
+// changesSetting reports whether a change replaces the value of the setting with a flag.
+func changesSetting(q *api.QueueInfo, c *api.QueueChange, flag string) bool {
+	was := client.QueueInfo{Settings: client.SettingsOf(q.Settings), Rules: q.Rules.OrNone()}
+	next := client.QueueInfo{Settings: client.SettingsOf(c.SettingsFrom(q.Settings)), Rules: was.Rules.With(c.Options.Set.Rules, c.Options.RemoveRules)}
+	s := settings.ByFlag(flag)
+	return s != nil && s.Stored(settings.Of(&was)) != s.Stored(settings.Of(&next))
 }
 
 // checkOldRemoval keeps the client from pruning an exchange that it has left out of a file, or its bindings.
 func (in *intake) checkOldRemoval(exchange string) error {
+	if !in.c.gapIn(in.shard).has(versionQuorum) {
+		return nil
+	}
 	var has api.ExchangeInfo
 	if err := in.readGuarded(transport.QueryExchange, exchange, &has); err != nil || has.Exchange.Type != api.ExchangeConsistentHash {
 		return err
@@ -145,7 +154,8 @@ func (in *intake) checkOldRemoval(exchange string) error {
 // checkOldPolicies refuses a control that changes any policy of a virtual host in which one has a new key.
 // The client would go on to update all queues there, and fail halfway.
 func (c *conn) checkOldPolicies(rules *access.Rules, m *transport.Control) error {
-	if c.knows >= versionGuarded || m.Kind != transport.ControlSetExtras {
+	gap := c.gapIn(c.b.shards.main)
+	if gap.isEmpty() || m.Kind != transport.ControlSetExtras {
 		return nil
 	}
 	var d transport.AccessDocument
@@ -163,8 +173,10 @@ func (c *conn) checkOldPolicies(rules *access.Rules, m *transport.Control) error
 		}
 		for _, p := range policies {
 			definition, _ := table.FromJSON(p.Definition) // an invalid one has no keys
-			for key := range definition.Without(oldPolicyKeys...).All() {
-				return errOldClient(fmt.Sprintf("the key %.64q of policy %q in vhost %q", key, p.Name, v))
+			for _, key := range gap.policyKeys() {
+				if hasKey(definition, key) {
+					return errOldClient(fmt.Sprintf("the key %q of policy %q in vhost %q", key, p.Name, v))
+				}
 			}
 		}
 	}

@@ -16,14 +16,84 @@ import (
 
 // oldAndNew returns a client of 0.4.0 and a current one, at a follower.
 func oldAndNew(t *testing.T, v command.Version) (old, current *testClient) {
+	return olderAndNew(t, 0, v)
+}
+
+// olderAndNew is like oldAndNew, for an old client whose hello names a machine version.
+func olderAndNew(t *testing.T, knows, active command.Version) (old, current *testClient) {
 	p := newPair(t)
-	p.g.raise(v)
-	current = connectTo(t, p.b)
-	current.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, MachineVersion: uint16(command.VersionCurrent)})
-	current.nextOp(transport.OpHelloOK)
-	current.ok(transport.OpOpen, transport.Open{Session: sessionID(2)})
-	current.attach(2, 1)
-	return attached(t, p.b, 1), current
+	p.g.raise(active)
+	var clients [2]*testClient
+	for i, v := range []command.Version{knows, command.VersionCurrent} {
+		c := connectTo(t, p.b)
+		c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, MachineVersion: uint16(v)})
+		c.nextOp(transport.OpHelloOK)
+		c.ok(transport.OpOpen, transport.Open{Session: sessionID(byte(i + 1))})
+		c.attach(byte(i+1), 1)
+		clients[i] = c
+	}
+	return clients[0], clients[1]
+}
+
+// setPolicy adds or replaces a policy, and updates no queue.
+func (c *testClient) setPolicy(vhost, name, definition string) api.Code {
+	var d transport.AccessDocument
+	c.ask(transport.Query{Kind: transport.QueryAccess}, &d)
+	x, _ := access.ParseExtras(d.Extras) // there are none at first
+	x.SetPolicy(access.Policy{Vhost: vhost, Name: name, Owner: access.AnonymousUser, Definition: []byte(definition)})
+	d = transport.AccessDocument{Revision: d.FullRevision, Extras: x.Encode()}
+	return c.outcome(transport.OpControl, transport.Control{Kind: transport.ControlSetExtras, Body: d.AppendTo(nil)})
+}
+
+func TestAKeyIsGuardedFromItsVersionOnAgainstOlderClients(t *testing.T) {
+	for _, tc := range []struct {
+		key           string
+		knows, active command.Version
+		want          api.Code
+	}{
+		{"max-length", 0, 6, api.CodeOK},
+		{"delayed-retry-min", 0, 6, api.CodeInvalid},
+		{"delayed-retry-min", 5, 6, api.CodeOK},
+		{"consumer-timeout", 0, 5, api.CodeOK},
+		{"consumer-timeout", 5, 5, api.CodeOK},
+		{"consumer-timeout", 0, 6, api.CodeInvalid},
+		{"consumer-timeout", 5, 6, api.CodeInvalid},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			old, current := olderAndNew(t, tc.knows, tc.active)
+			for queue, label := range map[string]string{
+				"argument": `{"x-` + tc.key + `":5}`,
+				"policy":   `{"policy_definition":{"` + tc.key + `":5}}`,
+			} {
+				has := api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: label}}}
+				change := func(c *testClient, o api.OptionsChange) api.Code {
+					return c.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: c.header(), Queue: queue, Change: api.QueueChange{Options: o}})
+				}
+				erase := api.OptionsChange{Set: api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"durable":true}`}}}}
+				current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: queue, Options: &has})
+				require.Equal(t, api.CodeOK, change(old, api.OptionsChange{Set: has}), "%s: %v", queue, tc)
+				require.Equal(t, tc.want, change(old, erase), "%s: %v", queue, tc)
+				require.Equal(t, api.CodeOK, change(current, erase), "%s: %v", queue, tc)
+			}
+			require.Equal(t, api.CodeOK, current.setPolicy("a", "p", `{"`+tc.key+`":5}`))
+			require.Equal(t, api.CodeOK, old.setPolicy("b", "p", `{}`), tc)
+			require.Equal(t, tc.want, old.setPolicy("a", "other", `{}`), tc)
+		})
+	}
+}
+
+func TestAClientOfVersion5ChangesWhatVersion5HasAdded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, _ := olderAndNew(t, 5, command.VersionCurrent)
+		old.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: old.header(), Queue: "q", Settings: api.QueueSettings{Breaker: true},
+			Options: &api.QueueOptions{Labels: []api.Label{{Name: vhost.BindingKeysLabel, Value: "rabbitmq"},
+				{Name: vhost.DeclarationLabel, Value: `{"x-queue-type":"quorum","policy_settings":{"breaker":true}}`}}}})
+		old.ok(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: "q", Change: api.QueueChange{Named: api.SettingBreaker,
+			Options: api.OptionsChange{RemoveLabels: []string{vhost.BindingKeysLabel, vhost.DeclarationLabel},
+				Set: api.QueueOptions{Rules: api.QueueRules{MaxPriority: api.Limit{Set: true}}}}}})
+		old.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: old.header(), Name: "x", Exchange: api.Exchange{Type: api.ExchangeConsistentHash}})
+		old.ok(transport.OpExchangeDelete, transport.ExchangeDelete{OpHeader: old.header(), Name: "x"})
+	})
 }
 
 func TestAnOldClientErasesNothingNewInAQueue(t *testing.T) {
@@ -72,7 +142,7 @@ func TestAnOldClientChangesTheSettingsThatNoPolicyGives(t *testing.T) {
 		"dlq-ttl":           {Options: api.OptionsChange{RemoveRules: api.RuleDeadLetterTTL}},
 	}
 	synctest.Test(t, func(t *testing.T) {
-		old, current := oldAndNew(t, versionGuarded)
+		old, current := oldAndNew(t, 5)
 		for _, key := range policy.SettingKeys {
 			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: key,
 				Settings: api.QueueSettings{Retry: api.RetryFixed, Breaker: true, DispatchRate: 5},
@@ -88,7 +158,7 @@ func TestAnOldClientChangesTheSettingsThatNoPolicyGives(t *testing.T) {
 func TestAnOldClientPrunesNoConsistentHashExchange(t *testing.T) {
 	for kind, want := range map[api.ExchangeType]api.Code{api.ExchangeConsistentHash: api.CodeInvalid, api.ExchangeTopic: api.CodeOK} {
 		synctest.Test(t, func(t *testing.T) {
-			old, current := oldAndNew(t, versionGuarded)
+			old, current := oldAndNew(t, 5)
 			b := api.Binding{Source: "x", Destination: "q", Key: "1"}
 			current.create("q")
 			current.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: current.header(), Name: "x", Exchange: api.Exchange{Type: kind}})
@@ -101,15 +171,8 @@ func TestAnOldClientPrunesNoConsistentHashExchange(t *testing.T) {
 
 func TestAnOldClientChangesNoPolicyInAVhostWithNewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, current := oldAndNew(t, versionGuarded)
-		set := func(c *testClient, vhost, name, definition string) api.Code {
-			var d transport.AccessDocument
-			c.ask(transport.Query{Kind: transport.QueryAccess}, &d)
-			x, _ := access.ParseExtras(d.Extras) // there are none at first
-			x.SetPolicy(access.Policy{Vhost: vhost, Name: name, Owner: access.AnonymousUser, Definition: []byte(definition)})
-			d = transport.AccessDocument{Revision: d.FullRevision, Extras: x.Encode()}
-			return c.outcome(transport.OpControl, transport.Control{Kind: transport.ControlSetExtras, Body: d.AppendTo(nil)})
-		}
+		old, current := oldAndNew(t, 5)
+		set := (*testClient).setPolicy
 		require.Equal(t, api.CodeOK, set(current, "a", "p", `{"delayed-retry-min":5}`))
 		require.Equal(t, api.CodeInvalid, set(old, "a", "p", `{}`))
 		require.Equal(t, api.CodeInvalid, set(old, "a", "other", `{}`))

@@ -8,8 +8,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// versionKnown is the value of transport.Hello.MachineVersion.
-const versionKnown = 5
+// versionKnown is the value of transport.Hello.MachineVersion. It rises with command.VersionCurrent.
+const versionKnown = 6
 
 // versionDoors is the first machine version with takes, watches and queue options.
 const versionDoors = 3

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -15,6 +16,11 @@ func (c *fakeCluster) setVersion(v uint16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.machineVersion = v
+}
+
+// Otherwise a node would take the client of its own build for an old one.
+func TestClientKnowsTheCurrentMachineVersion(t *testing.T) {
+	require.EqualValues(t, command.VersionCurrent, versionKnown)
 }
 
 func TestOlderNodeIsRefusedWithoutWaiting(t *testing.T) {

@@ -18,8 +18,7 @@ import (
 // This file has the features that RabbitMQ 4.3 gives quorum queues: delayed retry, and priorities without an
 // argument. A queue gets them when it is created, so one that has ignored them keeps its behaviour.
 
-// QuorumFeaturesVersion is the first machine version in which every node knows these features, and
-// policy.SettingKeys.
+// QuorumFeaturesVersion is the first machine version in which every node knows these features.
 const QuorumFeaturesVersion = 5
 
 const (
@@ -39,11 +38,20 @@ var retryArguments = []argument{
 	{argRetryMax, number(1, math.MaxInt64)},
 }
 
-// HasQuorumFeatures reports whether the connected node has reached QuorumFeaturesVersion. It does not wait
-// for that, because programs declare queues during an upgrade.
-func HasQuorumFeatures(ctx context.Context, conn *client.Conn) (bool, error) {
+// MachineVersion returns the version that the connected node has reached, or 0 if it has joined no cluster. It
+// waits for no newer one, because programs declare queues during an upgrade.
+func MachineVersion(ctx context.Context, conn *client.Conn) (int, error) {
 	info, err := conn.Cluster(ctx, client.Stale())
-	return len(info.Groups) > 0 && info.Groups[0].MachineVersion >= QuorumFeaturesVersion, err
+	if len(info.Groups) == 0 {
+		return 0, err
+	}
+	return info.Groups[0].MachineVersion, err
+}
+
+// HasQuorumFeatures reports whether MachineVersion has reached QuorumFeaturesVersion.
+func HasQuorumFeatures(ctx context.Context, conn *client.Conn) (bool, error) {
+	version, err := MachineVersion(ctx, conn)
+	return version >= QuorumFeaturesVersion, err
 }
 
 // withRetry adds the valid arguments of delayed retry.
@@ -105,14 +113,20 @@ func checkRetryKeys(definition table.Table) error {
 	return nil
 }
 
-// WithoutNewKeys returns a policy without the keys that need QuorumFeaturesVersion, and those that it had.
-func WithoutNewKeys(p access.Policy) (_ access.Policy, had []string) {
+// WithoutNewKeys returns a policy without the keys that a machine version does not accept yet. It also returns
+// these keys, and the version that accepts them all.
+func WithoutNewKeys(p access.Policy, version int) (_ access.Policy, had []string, needed int) {
 	all, _ := table.FromJSON(p.Definition) // an invalid one has no keys
-	had = slices.DeleteFunc(slices.Concat(policy.RetryKeys, policy.SettingKeys), func(key string) bool { _, has := all.Get(key); return !has })
+	for _, key := range policy.KeysAdded(version, math.MaxInt) {
+		if _, has := all.Get(key); has && policy.AcceptedSince(key) > version {
+			had = append(had, key)
+			needed = max(needed, policy.AcceptedSince(key))
+		}
+	}
 	if len(had) > 0 {
 		p.Definition = []byte(all.Without(had...).String())
 	}
-	return p, had
+	return p, had, needed
 }
 
 // KeepBehaviour returns a declared or imported queue with only those features that the cluster supports

@@ -31,8 +31,8 @@ func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 	if err := CheckPolicy(p); err != nil {
 		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
 	}
-	if _, keys := WithoutNewKeys(p); len(keys) > 0 {
-		if err := conn.RequireMachineVersion(ctx, QuorumFeaturesVersion); err != nil {
+	if _, _, needed := WithoutNewKeys(p, 0); needed > 0 {
+		if err := conn.RequireMachineVersion(ctx, needed); err != nil {
 			return err
 		}
 	}

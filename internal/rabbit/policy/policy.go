@@ -54,16 +54,87 @@ const (
 	RetryMax      = "delayed-retry-max"
 )
 
-// Keys are those of RabbitMQ that have an effect.
-var Keys = []string{TTL, Expires, MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate,
-	RetryType, RetryMin, RetryMax}
+// keyKind says how a key takes effect.
+type keyKind uint8
 
-// RetryKeys are the Keys of delayed retry. A policy with them still fits a classic queue, which ignores them.
-var RetryKeys = []string{RetryType, RetryMin, RetryMax}
+const (
+	likeArgument keyKind = iota // it sets the same as an argument of RabbitMQ
+	delayedRetry                // likewise, but only in quorum queues
+	setting                     // it is a flag in the table of settings
+	ignored                     // it is accepted, and has no effect
+)
 
-// SettingKeys are FerryMQ's own keys, for all types of queues. Each is a flag in the table of settings.
-var SettingKeys = []string{"retry", "retry-base", "retry-max", "retry-factor", "failure-limit", "breaker", "dispatch-rate", "dispatch-burst",
-	"drop-dead-letters", "dlq-ttl"}
+type keyRow struct {
+	name  string
+	kind  keyKind
+	since int // the machine version that gave the key its effect; 0 if policies have always had it
+}
+
+// keyTable has the keys with an effect. The version of a row is all that a new key needs to be refused during an
+// upgrade, and to be kept from older clients that would erase it. Labels have the keys in this order.
+var keyTable = []keyRow{
+	{TTL, likeArgument, 0},
+	{Expires, likeArgument, 0},
+	{MaxLength, likeArgument, 0},
+	{MaxBytes, likeArgument, 0},
+	{Overflow, likeArgument, 0},
+	{DeliveryLimit, likeArgument, 0},
+	{DeadExchange, likeArgument, 0},
+	{DeadKey, likeArgument, 0},
+	{"dead-letter-strategy", likeArgument, 0},
+	{Alternate, likeArgument, 0},
+	{RetryType, delayedRetry, 5},
+	{RetryMin, delayedRetry, 5},
+	{RetryMax, delayedRetry, 5},
+	{"consumer-timeout", ignored, 6},
+	{"retry", setting, 5},
+	{"retry-base", setting, 5},
+	{"retry-max", setting, 5},
+	{"retry-factor", setting, 5},
+	{"failure-limit", setting, 5},
+	{"breaker", setting, 5},
+	{"dispatch-rate", setting, 5},
+	{"dispatch-burst", setting, 5},
+	{"drop-dead-letters", setting, 5},
+	{"dlq-ttl", setting, 5},
+}
+
+var (
+	// Keys are those of RabbitMQ that have an effect.
+	Keys = keysOf(likeArgument, delayedRetry)
+	// RetryKeys are the Keys of delayed retry. A policy with them still fits a classic queue, which ignores them.
+	RetryKeys = keysOf(delayedRetry)
+	// SettingKeys are FerryMQ's own keys, for all types of queues. Each is a flag in the table of settings.
+	SettingKeys = keysOf(setting)
+)
+
+func keysOf(kinds ...keyKind) (names []string) {
+	for _, k := range keyTable {
+		if slices.Contains(kinds, k.kind) {
+			names = append(names, k.name)
+		}
+	}
+	return names
+}
+
+// KeysAdded returns the keys that have an effect in one machine version, and had none in an older one.
+func KeysAdded(older, newer int) (names []string) {
+	for _, k := range keyTable {
+		if older < k.since && k.since <= newer {
+			names = append(names, k.name)
+		}
+	}
+	return names
+}
+
+// AcceptedSince returns the first machine version in which a policy can have a key, or 0 for all versions.
+func AcceptedSince(key string) int {
+	i := slices.IndexFunc(keyTable, func(k keyRow) bool { return k.name == key })
+	if i < 0 || slices.Contains(alwaysAccepted, key) {
+		return 0
+	}
+	return keyTable[i].since
+}
 
 // HasEffect reports whether a key is among Keys or SettingKeys.
 func HasEffect(key string) bool {
@@ -136,6 +207,9 @@ var lackedKeys = []struct {
 		"ha-promote-on-shutdown", "ha-promote-on-failure", "max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
 }
 
+// alwaysAccepted are further keys of RabbitMQ. Every release accepts them, also one that gives them no effect.
+var alwaysAccepted = []string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}
+
 // Known reports whether a key has an effect, or RabbitMQ without plugins knows it.
 func Known(key string) bool {
 	for _, l := range lackedKeys {
@@ -143,7 +217,7 @@ func Known(key string) bool {
 			return true
 		}
 	}
-	return HasEffect(key) || slices.Contains([]string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}, key)
+	return HasEffect(key) || slices.Contains(alwaysAccepted, key)
 }
 
 func lacksKey(queueType string, v Version, definition table.Table) bool {
