@@ -7,9 +7,7 @@ import (
 	"maps"
 	"reflect"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
@@ -131,12 +129,11 @@ func policySettings(labels map[string]string) table.Table {
 	return given
 }
 
-// changesSetting reports whether a change replaces the value of the setting with a flag.
-func changesSetting(q *api.QueueInfo, c *api.QueueChange, flag string) bool {
-	was := client.QueueInfo{Settings: client.SettingsOf(q.Settings), Rules: q.Rules.OrNone()}
-	next := client.QueueInfo{Settings: client.SettingsOf(c.SettingsFrom(q.Settings)), Rules: was.Rules.With(c.Options.Set.Rules, c.Options.RemoveRules)}
-	s := settings.ByFlag(flag)
-	return s != nil && s.Stored(settings.Of(&was)) != s.Stored(settings.Of(&next))
+// changesSetting reports whether a change replaces the value of one of policy.SettingKeys.
+func changesSetting(q *api.QueueInfo, c *api.QueueChange, key string) bool {
+	rules := q.Rules.OrNone()
+	next := policy.SettingValue(key, c.SettingsFrom(q.Settings), rules.With(c.Options.Set.Rules, c.Options.RemoveRules))
+	return next != policy.SettingValue(key, q.Settings, rules)
 }
 
 // checkOldRemoval keeps the client from pruning an exchange that it has left out of a file, or its bindings.

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -67,36 +68,37 @@ const (
 type keyRow struct {
 	name  string
 	kind  keyKind
-	since int // the machine version that gave the key its effect; 0 if policies have always had it
+	since int    // the machine version that gave the key its effect; 0 if policies have always had it
+	field string // of a setting, in api.QueueSettings or api.QueueRules. The broker may not import the table of settings
 }
 
 // keyTable has the keys with an effect. The version of a row is all that a new key needs to be refused during an
 // upgrade, and to be kept from older clients that would erase it. Labels have the keys in this order.
 var keyTable = []keyRow{
-	{TTL, likeArgument, 0},
-	{Expires, likeArgument, 0},
-	{MaxLength, likeArgument, 0},
-	{MaxBytes, likeArgument, 0},
-	{Overflow, likeArgument, 0},
-	{DeliveryLimit, likeArgument, 0},
-	{DeadExchange, likeArgument, 0},
-	{DeadKey, likeArgument, 0},
-	{"dead-letter-strategy", likeArgument, 0},
-	{Alternate, likeArgument, 0},
-	{RetryType, delayedRetry, 5},
-	{RetryMin, delayedRetry, 5},
-	{RetryMax, delayedRetry, 5},
-	{"consumer-timeout", ignored, 6},
-	{"retry", setting, 5},
-	{"retry-base", setting, 5},
-	{"retry-max", setting, 5},
-	{"retry-factor", setting, 5},
-	{"failure-limit", setting, 5},
-	{"breaker", setting, 5},
-	{"dispatch-rate", setting, 5},
-	{"dispatch-burst", setting, 5},
-	{"drop-dead-letters", setting, 5},
-	{"dlq-ttl", setting, 5},
+	{TTL, likeArgument, 0, ""},
+	{Expires, likeArgument, 0, ""},
+	{MaxLength, likeArgument, 0, ""},
+	{MaxBytes, likeArgument, 0, ""},
+	{Overflow, likeArgument, 0, ""},
+	{DeliveryLimit, likeArgument, 0, ""},
+	{DeadExchange, likeArgument, 0, ""},
+	{DeadKey, likeArgument, 0, ""},
+	{"dead-letter-strategy", likeArgument, 0, ""},
+	{Alternate, likeArgument, 0, ""},
+	{RetryType, delayedRetry, 5, ""},
+	{RetryMin, delayedRetry, 5, ""},
+	{RetryMax, delayedRetry, 5, ""},
+	{"consumer-timeout", ignored, 6, ""},
+	{"retry", setting, 5, "Retry"},
+	{"retry-base", setting, 5, "RetryBaseMs"},
+	{"retry-max", setting, 5, "RetryMaxMs"},
+	{"retry-factor", setting, 5, "RetryFactor"},
+	{"failure-limit", setting, 5, "FailureLimit"},
+	{"breaker", setting, 5, "Breaker"},
+	{"dispatch-rate", setting, 5, "DispatchRate"},
+	{"dispatch-burst", setting, 5, "DispatchBurst"},
+	{"drop-dead-letters", setting, 5, "DropDeadLetters"},
+	{"dlq-ttl", setting, 5, "DeadLetterTTLMs"},
 }
 
 var (
@@ -127,13 +129,30 @@ func KeysAdded(older, newer int) (names []string) {
 	return names
 }
 
+// rowOf returns the row of a key, or the zero value.
+func rowOf(key string) keyRow {
+	if i := slices.IndexFunc(keyTable, func(k keyRow) bool { return k.name == key }); i >= 0 {
+		return keyTable[i]
+	}
+	return keyRow{}
+}
+
 // AcceptedSince returns the first machine version in which a policy can have a key, or 0 for all versions.
 func AcceptedSince(key string) int {
-	i := slices.IndexFunc(keyTable, func(k keyRow) bool { return k.name == key })
-	if i < 0 || slices.Contains(alwaysAccepted, key) {
+	if slices.Contains(alwaysAccepted, key) {
 		return 0
 	}
-	return keyTable[i].since
+	return rowOf(key).since
+}
+
+// SettingValue returns the value that a queue has for one of SettingKeys, and nil for any other key.
+func SettingValue(key string, s api.QueueSettings, r api.QueueRules) any {
+	for _, fields := range []any{s, r} {
+		if f := reflect.ValueOf(fields).FieldByName(rowOf(key).field); f.IsValid() {
+			return f.Interface()
+		}
+	}
+	return nil
 }
 
 // HasEffect reports whether a key is among Keys or SettingKeys.
