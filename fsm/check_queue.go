@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/tidwall/btree"
@@ -492,54 +491,13 @@ func (s *checker) checkThrottling(q *queue) error {
 		return fmt.Errorf("settings have breaker %v, rate %d, the queue has not", q.settings.Breaker, q.settings.DispatchRate)
 	}
 	if b := q.breaker; b != nil {
-		if err := q.checkProbes(); err != nil || !b.valid() {
+		if err := q.checkProbes(); err != nil || !s.isValidBreaker(b) {
 			return fmt.Errorf("breaker %+v: %w", *b, cmp.Or(err, ErrBroken))
 		}
 	}
 	if b := q.bucket; b != nil && (b.tokens < 0 || b.tokens > int64(q.settings.DispatchBurst)*wholeToken ||
 		b.at > s.clock.LeaseMillis || b.due < 0) {
 		return fmt.Errorf("bucket %+v", *b)
-	}
-	return nil
-}
-
-func (b *breaker) valid() bool {
-	if b.openMillis < api.BreakerOpenMillis || b.openMillis > api.MaxBreakerOpenMillis || b.until < 0 {
-		return false
-	}
-	if b.known > breakerWindow || b.outcomes >= 1<<b.known || b.downstream > b.failures() || len(b.lastError) > api.MaxErrorBytes {
-		return false
-	}
-	c := b.next(b.state) // the fields that may differ from those of a new one
-	c.byHand, c.until = b.byHand, b.until
-	switch b.state {
-	case api.BreakerClosed:
-		c.openMillis, c.until = api.BreakerOpenMillis, 0
-		return *b == c && !b.byHand && !b.tripped()
-	case api.BreakerIsOpen:
-		return *b == c && b.byHand == (b.until == 0)
-	case api.BreakerHalfOpen:
-		c.round, c.good, c.running, c.probes = b.round, b.good, b.running, b.probes
-		return *b == c && !b.byHand && b.until == 0 && slices.Contains([]uint32{1, 2, breakerRoundMax}, b.round) &&
-			b.good < b.round && b.running+b.good <= b.round
-	}
-	return false
-}
-
-// checkProbes checks that the breaker's probes are leases of the queue.
-func (q *queue) checkProbes() error {
-	b, found := q.breaker, uint32(0)
-	if b.running == 0 {
-		return nil
-	}
-	q.leased.Scan(func(_ uint64, l lease) bool {
-		if slices.Contains(b.probes[:b.running], l.token) {
-			found++
-		}
-		return true
-	})
-	if found != b.running {
-		return fmt.Errorf("%d leases of %d probes", found, b.running)
 	}
 	return nil
 }

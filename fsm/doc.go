@@ -44,7 +44,7 @@
 //	offer.go                                   what a take would get, for watches
 //	forwarding.go                              which dead letters can be moved to their target
 //	letters.go                                 dead letters that leave through an exchange
-//	check.go, check_queue.go, invariants_*.go  what must always hold
+//	check*.go, invariants_*.go                 what must always hold
 //
 // And what each feature adds:
 //
@@ -71,7 +71,8 @@
 //	exchanges*.go, package exchange            exchanges and bindings
 //	schedules*.go, package schedule            recurring messages
 //	take.go                                    leases of a user, which need no session
-//	throttle.go                                circuit breakers and rate limits
+//	breaker*.go, probe.go                      circuit breakers, and the messages that they let through
+//	throttle.go                                rate limits
 //
 // The package is part of the server and no library for users: its names may change.
 package fsm

@@ -13,7 +13,7 @@ import (
 
 // packedList is a queue of ready messages that were never delivered, in little memory:
 // sealed chunks behind the one that is being read, and an open tail. Messages are appended
-// to the tail and removed from the front; only an operator or the eviction of old messages
+// to the tail and removed from the front; only an operator, a probe or the eviction of old messages
 // removes one from the middle. Each subqueue has one packed list.
 type packedList struct {
 	count  uint64
@@ -66,6 +66,15 @@ func (l *packedList) front() (sequence uint64, m packed, ok bool) {
 		sequence, m, _ = l.tail.next(l.tailAt)
 		return sequence, m, true
 	}
+}
+
+// back returns the last message.
+func (l *packedList) back() (sequence uint64, m packed, ok bool) {
+	c, at := l.seek(maxSequence)
+	for at.n < c.count {
+		sequence, m, at = c.next(at)
+	}
+	return sequence, m, l.count > 0
 }
 
 // pop removes the message that front returned.

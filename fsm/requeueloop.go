@@ -106,10 +106,7 @@ func (s *state) noteSettled(q *queue, c *consumer, l *lease, e *ending) {
 // loopCount returns how often a message has returned in the way of this ending: with a failure, or without one.
 // It returns 0 if the ending is no sign of a loop.
 func (e *ending) loopCount(c *consumer, l *lease, m *message) uint32 {
-	var failed uint32
-	if m.more != nil {
-		failed = min(m.attempts, m.more.forgotten+uint32(len(m.more.history)))
-	}
+	failed := m.failedAttempts()
 	switch {
 	case e.cause == api.CauseExpired && l.millis > 0: // the lease was its backoff, as in SQS
 		return 0

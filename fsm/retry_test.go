@@ -98,7 +98,7 @@ func TestRetryDelays(t *testing.T) {
 			for index := range uint64(2000) {
 				m := &message{}
 				m.index, m.attempts, m.failures = index, uint32(i+1), uint32(i+1)
-				d := retryDelay(&settings, m)
+				d := retryDelay(&settings, m, m.failures)
 				shortest, longest = min(shortest, d), max(longest, d)
 			}
 			if longest > want || longest < want-want/100 || shortest < want-want/4 || shortest > want-want/4+want/100 {

@@ -75,26 +75,6 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	return nil
 }
 
-func (b *breaker) append(to []byte, v command.Version) []byte {
-	if b == nil {
-		return wire.AppendNil(to)
-	}
-	to = wire.AppendUint(to, uint64(b.state))
-	to = wire.AppendBool(to, b.byHand)
-	to = wire.AppendInt(to, b.until)
-	for _, v := range [...]uint32{b.openMillis, b.outcomes, b.known, b.downstream, b.round, b.good} {
-		to = wire.AppendUint(to, uint64(v))
-	}
-	to = wire.AppendArrayLen(to, int(b.running))
-	for _, token := range b.probes[:b.running] {
-		to = wire.AppendUint(to, token)
-	}
-	if v.KeepsBreakerCause() {
-		to = wire.AppendInt(wire.AppendString(to, b.lastError), b.lastErrorMillis)
-	}
-	return to
-}
-
 func (b *bucket) append(to []byte) []byte {
 	if b == nil {
 		return wire.AppendNil(to)
@@ -105,21 +85,7 @@ func (b *bucket) append(to []byte) []byte {
 }
 
 func (x *restorer) throttling(c *wire.Cursor, q *queue) {
-	if !c.Nil() {
-		b := &breaker{state: api.BreakerState(c.Uint8()), byHand: c.Bool()}
-		until := readDeadline(c)
-		b.openMillis, b.outcomes, b.known = c.Uint32(), c.Uint32(), c.Uint32()
-		b.downstream, b.round, b.good = c.Uint32(), c.Uint32(), c.Uint32()
-		for range c.ArrayLen(breakerRoundMax) {
-			b.probes[b.running] = c.Uint()
-			b.running++
-		}
-		if x.s.version.KeepsBreakerCause() {
-			b.lastError, b.lastErrorMillis = c.StringMax(api.MaxErrorBytes), c.Int()
-		}
-		q.breaker = b
-		x.s.timers.move(timerBreaker, q.id, &b.until, until)
-	}
+	q.breaker = x.breaker(c, timerBreaker, q.id)
 	if !c.Nil() {
 		b := &bucket{tokens: int64(c.UintMax(tokensMax)), at: int64(c.UintMax(command.MaxClock))}
 		due := readDeadline(c)
@@ -483,6 +449,9 @@ func (f *frameWriter) consumer(c *consumer) bool {
 	if f.version.AllowsSoleConsumers() {
 		b = wire.AppendBool(b, c.sole)
 	}
+	if f.version.ProbesWithoutResults() {
+		b = c.breaker.append(b, f.version)
+	}
 	if c.isTake() { // a reader knows it by the session 0
 		b = wire.AppendString(wire.AppendString(b, c.taker.User), c.taker.Door)
 		if f.version.TiesSessions() {
@@ -506,6 +475,9 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 		y.heldBytes += uint64(n)
 	}
 	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
+	if s.version.ProbesWithoutResults() {
+		y.breaker = x.breaker(c, timerConsumerBreaker, y.serial)
+	}
 	if y.session == 0 && s.version.AllowsTakes() {
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}
 		if s.version.TiesSessions() {

@@ -172,6 +172,16 @@ func (v Version) ReportsUnreadyBytes() bool { return v >= 5 }
 // ProbesFreshMessages reports whether a half-open breaker prefers the messages with the fewest attempts.
 func (v Version) ProbesFreshMessages() bool { return v >= 5 }
 
+// ProbesWithoutResults reports whether breakers probe without waiting for results and close at any ack, and
+// whether consumers have breakers too.
+func (v Version) ProbesWithoutResults() bool { return v >= 6 }
+
+// MovesFailedGroups reports whether a message group goes to the next consumer in turn after a failure.
+func (v Version) MovesFailedGroups() bool { return v >= 6 }
+
+// BacksOffDownstream reports whether the retry delay grows with downstream failures too.
+func (v Version) BacksOffDownstream() bool { return v >= 6 }
+
 // RequeuesEndlessRetries reports whether a message that is nacked again and again goes to the back of a quorum queue.
 func (v Version) RequeuesEndlessRetries() bool { return v >= 5 }
 

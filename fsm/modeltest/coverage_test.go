@@ -102,6 +102,7 @@ func (c *coverage) look(m *Model) {
 			c.see(q.breaker.state == api.BreakerIsOpen, "open breakers")
 			c.see(q.breaker.state == api.BreakerHalfOpen, "breakers that probe")
 			c.see(q.breaker.state == api.BreakerHalfOpen && q.breaker.round > 1, "later rounds of probes")
+			c.see(slices.ContainsFunc(q.consumers, func(c *consumer) bool { return c.breaker.tripped() }), "open breakers of consumers")
 		}
 		c.see(q.limited() && !q.hasToken(), "rates that are used up")
 	}

@@ -48,7 +48,7 @@ func checkExplanations(m *Model, s fsm.State) error {
 // readyCauses are the causes that can hold back ready messages.
 var readyCauses = []string{api.ExplainPaused, api.ExplainNoConsumer, api.ExplainConsumersDetached, api.ExplainNoCredit, api.ExplainAloneWaits,
 	api.ExplainAloneHeld, api.ExplainExclusiveWaits, api.ExplainGroupsBusy, api.ExplainGroupsBlocked, api.ExplainGroupsParked,
-	api.ExplainBreakerOpen, api.ExplainBreakerProbing, api.ExplainBreakerNeedsAcks, api.ExplainRate}
+	api.ExplainBreakerOpen, api.ExplainBreakerProbing, api.ExplainBreakerNeedsAcks, api.ExplainConsumerBreaker, api.ExplainRate}
 
 // causes returns the causes of a queue, in the order of the explanation.
 func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
@@ -145,7 +145,7 @@ func (x *reasons) some(kind string, n uint64) { x.add(n > 0, fsm.ExplainedCause{
 // consumerCauses adds the causes why no consumer can get the next message.
 func (q *queue) consumerCauses(all *reasons) {
 	next := q.nextMessage()
-	var members, live, standby, full, held, alone, unacked, others, unsettled uint64
+	var members, live, standby, full, held, alone, unacked, others, paused, unsettled uint64
 	for _, c := range q.consumers {
 		switch {
 		case c.closing:
@@ -167,6 +167,8 @@ func (q *queue) consumerCauses(all *reasons) {
 			others++
 		case c.hasSuspect():
 			alone++
+		case !c.breaker.allows():
+			paused++
 		case used >= int(c.options.CreditMessages),
 			next != nil && !c.hasRoom(next.size()) && (!next.suspect || c.options.NoAck):
 			full++
@@ -177,8 +179,9 @@ func (q *queue) consumerCauses(all *reasons) {
 	}
 	all.add(members == 0 && !q.isForwarded(), fsm.ExplainedCause{Kind: api.ExplainNoConsumer})
 	all.add(members > 0 && live+standby == 0, fsm.ExplainedCause{Kind: api.ExplainConsumersDetached, Count: members})
+	all.add(paused > 0 && q.breaker.allows(), fsm.ExplainedCause{Kind: api.ExplainConsumerBreaker, Count: paused, Of: live})
 	aside := uint64(len(q.setAside()))
-	if q.readyWithoutReservation()+aside > 0 && full+alone+unacked+others == live {
+	if q.readyWithoutReservation()+aside > 0 && full+alone+unacked+others+paused == live {
 		all.add(full > 0, fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: full, Of: live, Held: held})
 		all.some(api.ExplainAloneHeld, alone)
 		all.some(api.ExplainBreakerNeedsAcks, unacked)

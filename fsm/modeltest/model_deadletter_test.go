@@ -207,7 +207,11 @@ func (m *Model) resume(x *command.GroupResume) Outcome {
 func (m *Model) retry(q *queue, msg *message, e ending) {
 	wait := e.delay
 	if wait == 0 && e.retryDelay {
-		wait = delay(q.settings, msg)
+		failures := msg.failures
+		if m.version >= 6 && e.outcome == downstream && !e.uncounted {
+			failures = min(msg.attempts, msg.forgotten+uint32(len(msg.history)))
+		}
+		wait = delay(q.settings, msg, failures)
 	}
 	if wait > 0 {
 		msg.status, msg.at = retrying, m.clock.LeaseMillis+wait
@@ -216,8 +220,8 @@ func (m *Model) retry(q *queue, msg *message, e ending) {
 
 // delay returns the delay before the next attempt. It computes with numbers of any size, so
 // it cannot overflow.
-func delay(s api.QueueSettings, msg *message) int64 {
-	n := int64(max(1, msg.failures))
+func delay(s api.QueueSettings, msg *message, failures uint32) int64 {
+	n := int64(max(1, failures))
 	d := big.NewInt(int64(s.RetryBaseMs))
 	switch s.Retry {
 	case api.RetryImmediate:

@@ -113,7 +113,10 @@ func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 	msg.status, msg.holder, msg.token = leased, c, e.Token
 	msg.leaseMillis = int64(c.leaseMillis())
 	msg.deadline = max(1, m.clock.LeaseMillis+msg.leaseMillis)
-	if b := q.breaker; b != nil && b.state == api.BreakerHalfOpen {
+	if m.version >= 6 {
+		m.sendProbe(q.breaker)
+		m.sendProbe(c.breaker)
+	} else if b := q.breaker; b.probing() {
 		b.running++
 		msg.probe = b.number
 	}
@@ -174,7 +177,7 @@ func (m *Model) rotate(c *consumer) {
 // isAvailable reports whether the consumer can get messages.
 func (c *consumer) isAvailable() bool {
 	return c.session.attached() && !c.closing && len(c.held)+len(c.untaken) < int(c.options.CreditMessages) &&
-		!c.hasSuspect()
+		!c.hasSuspect() && c.breaker.allows()
 }
 
 // hasRoom reports whether the consumer's credit is sufficient for a message of this size. A
@@ -223,13 +226,8 @@ func (q *queue) nextMessage() *message {
 	if n := q.settings.StarvationGuard; lower != nil && n > 0 && q.passedOver[tenant] >= n-1 {
 		first = lower
 	}
-	probes := q.breaker != nil && q.breaker.state == api.BreakerHalfOpen
-	if *q.version >= 5 && probes && first.subqueue.group == "" && !q.settings.Exclusive && q.settings.Retry != api.RetryImmediate {
-		for _, msg := range q.messagesOf(first.subqueue) {
-			if msg.status == ready && !msg.waitsForConsumer() && msg.attempts < first.attempts {
-				first = msg
-			}
-		}
+	if q.breaker.probing() && (*q.version >= 6 || (*q.version == 5 && q.settings.Retry != api.RetryImmediate)) {
+		return q.probe(q.breaker, first)
 	}
 	return first
 }

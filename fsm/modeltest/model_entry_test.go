@@ -163,6 +163,9 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		if was < 4 && m.version >= 4 {
 			m.drops = dropCounts{}
 		}
+		if was < 6 && m.version >= 6 {
+			m.convertBreakers()
+		}
 		return Outcome{Code: api.CodeOK, Value: uint64(m.version)}
 	case *command.Checkpoint:
 		return answer(api.CodeOK)

@@ -41,7 +41,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			idle = nil
 		}
 		if !slices.ContainsFunc(q.messages, func(msg *message) bool { return msg.suspect && msg.status == leased }) {
-			if idle != nil {
+			if idle != nil && !(q.breaker.probing() && q.breaker.newest) {
 				return m.takeSuspect(q), idle
 			}
 			m.reserveForSuspects(q)
@@ -53,7 +53,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 				if c.isTake() && m.version >= 4 {
 					q.taking = msg.subqueue
 				}
-				return msg, c
+				return m.ownProbe(c, msg), c
 			}
 		case !msg.suspect:
 			msg.suspect = true

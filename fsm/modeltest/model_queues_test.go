@@ -79,7 +79,7 @@ func (m *Model) newQueue(name string, s api.QueueSettings) *queue {
 	m.lastID++
 	q := &queue{name: name, id: m.lastID, settings: s, passedOver: map[string]int32{}, weights: map[string]uint32{}}
 	q.limitsIsolation, q.version = m.version >= 3, &m.version
-	q.setBreaker()
+	m.setBreaker(q)
 	q.fullBucket(m.clock.LeaseMillis)
 	m.queues[name], m.queuesByID[m.lastID] = q, q
 	return q
@@ -128,7 +128,7 @@ func (m *Model) applySettings(q *queue, s api.QueueSettings) {
 	q.fillBucket(m.clock.LeaseMillis)
 	old := q.settings
 	q.settings, q.dlq.settings = s, deadLetterSettings(s)
-	q.setBreaker()
+	m.setBreaker(q)
 	if old.Fair != s.Fair {
 		q.weights = map[string]uint32{}
 	}

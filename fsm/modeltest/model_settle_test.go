@@ -186,6 +186,9 @@ func (m *Model) endLease(msg *message, e ending) {
 	q := c.queue
 	attempt := api.Attempt{AtMs: m.clock.WallMillis, Session: c.session.id, Consumer: c.number, Token: msg.token, Error: m.truncate(e.text)}
 	probe := msg.probe
+	if m.version >= 6 {
+		e.uncounted = !m.recordInBreakers(c, msg, e)
+	}
 	c.drop(msg)
 	m.updateAvailable(c)
 	if next := c.reservedMessage(); e.destination != done && next != nil && next.subqueue == msg.subqueue && msg.subqueue.group != "" {
@@ -195,7 +198,11 @@ func (m *Model) endLease(msg *message, e ending) {
 	msg.takeRanOut = c.isTake() && e.cause == api.CauseExpired
 	msg.holder, msg.token, msg.extended, msg.probe = nil, 0, false, 0
 	msg.status = ready
-	e.uncounted = !m.recordOutcome(q, e.outcome, probe, e.text)
+	if m.version < 6 {
+		e.uncounted = !m.recordOutcome(q, e.outcome, probe, e.text)
+	} else if (e.failed || e.outcome == downstream) && q.holder(msg.subqueue) == nil {
+		msg.subqueue.last = nil
+	}
 	if e.recorded {
 		msg.record(attempt)
 	}

@@ -144,6 +144,7 @@ func (m *Model) lateAcked(it api.SettleItem) (*queue, *message) {
 }
 
 func (m *Model) ackLate(q *queue, msg *message) {
+	m.closeBreakers(q, nil, msg)
 	q.acked++
 	m.takeAway(q, msg)
 	m.answerRequest(msg, api.CodeOK)

@@ -214,6 +214,7 @@ type consumer struct {
 	untaken  []uint64 // without acks: sizes of the messages that were assigned and not taken
 	closing  bool
 	taker    api.Taker // only of a take
+	breaker  *breaker  // from version 6 on, while it has failed since its last ack
 }
 
 func (q *queue) count(s status) (n uint64) {
@@ -348,7 +349,7 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Ready: q.count(ready), Leased: q.count(leased), Parked: q.count(parked), Bytes: q.bytes(),
 		Consumers: uint32(len(q.consumers)), Published: q.published, Acked: q.acked, Dead: q.dead, Purged: q.purged,
 		Scheduled: q.count(scheduled), Retrying: q.count(retrying), Expired: q.expired, Overflowed: q.overflowed,
-		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(now),
+		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(*q.version, now),
 		Delivered: q.delivered, OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
 		Rules: onlyIf(q.options.rules != api.QueueRules{}, new(q.options.rules)), OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
 		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),

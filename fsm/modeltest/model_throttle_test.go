@@ -24,7 +24,7 @@ const (
 	roundMax      = 4
 )
 
-// breaker is the circuit breaker of a queue.
+// breaker is a circuit breaker. This file has its rules up to version 5, and model_breaker_test.go the later ones.
 type breaker struct {
 	state      api.BreakerState
 	byHand     bool
@@ -39,17 +39,25 @@ type breaker struct {
 
 	lastError       string // of the last failure that it considered
 	lastErrorMillis int64
+
+	breakerV6
 }
 
-func newBreaker() *breaker { return &breaker{state: api.BreakerClosed, length: openMillis} }
+func (m *Model) newBreaker() *breaker {
+	if m.version >= 6 {
+		return &breaker{state: api.BreakerClosed, length: firstPauseMillis, breakerV6: breakerV6{ackToken: m.token}}
+	}
+	return &breaker{state: api.BreakerClosed, length: openMillis}
+}
 
 // setBreaker adds or removes the breaker as the queue's settings say.
-func (q *queue) setBreaker() {
+func (m *Model) setBreaker(q *queue) {
 	switch {
 	case !q.settings.Breaker:
 		q.breaker = nil
+		m.forgetConsumerBreakers(q)
 	case q.breaker == nil:
-		q.breaker = newBreaker()
+		q.breaker = m.newBreaker()
 	}
 }
 
@@ -154,7 +162,8 @@ func (m *Model) switchBreaker(x *command.Breaker) Outcome {
 		return answer(api.CodeInvalid)
 	}
 	number := q.breaker.number
-	*q.breaker = *newBreaker()
+	*q.breaker = *m.newBreaker()
+	m.forgetConsumerBreakers(q)
 	q.breaker.number = number
 	if x.Action == api.BreakerOpen {
 		q.breaker.state, q.breaker.byHand = api.BreakerIsOpen, true
@@ -162,13 +171,17 @@ func (m *Model) switchBreaker(x *command.Breaker) Outcome {
 	return answer(api.CodeOK)
 }
 
-func (b *breaker) info(now command.Clock) api.BreakerInfo {
+func (b *breaker) info(v command.Version, now command.Clock) api.BreakerInfo {
 	if b == nil {
 		return api.BreakerInfo{}
 	}
 	until := int64(0)
 	if b.until != 0 {
 		until = now.WallMillis + b.until - now.LeaseMillis
+	}
+	if n := max(uint32(len(b.outcomes)), b.downstream); v >= 6 {
+		return api.BreakerInfo{State: b.state, ByHand: b.byHand, UntilMs: until, OpenMs: b.length, Outcomes: n, Failures: n,
+			Downstream: b.downstream, Probes: uint32(b.running), LastError: b.lastError, LastErrorMs: b.lastErrorMillis}
 	}
 	return api.BreakerInfo{
 		State: b.state, ByHand: b.byHand, UntilMs: until, OpenMs: b.length,

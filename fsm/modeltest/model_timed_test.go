@@ -215,7 +215,15 @@ func (m *Model) earliest() (do func()) {
 	for _, q := range m.queueList() {
 		consider(q.firstRetry(), 4, int64(q.id), func() { m.retryNow(q) })
 		if b := q.breaker; b != nil {
-			consider(b.until, 6, int64(q.id), func() { b.begin(1) })
+			consider(b.until, 6, int64(q.id), func() { m.endPause(b) })
+		}
+		for _, c := range q.consumers {
+			if b := c.breaker; b != nil {
+				consider(b.until, 15, int64(c.serial), func() {
+					m.endPause(b)
+					m.updateAvailable(c)
+				})
+			}
 		}
 		consider(q.lifetime.endsAt, 13, int64(q.id), func() { m.endUnused(q) })
 		consider(q.reservation.until, 12, int64(q.id), func() { m.lapse(q) })

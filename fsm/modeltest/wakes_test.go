@@ -85,6 +85,11 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 		if q.breaker != nil {
 			await(q.breaker.until)
 		}
+		for _, c := range q.consumers {
+			if c.breaker != nil {
+				await(c.breaker.until)
+			}
+		}
 		await(q.nextToken(m.clock.LeaseMillis))
 		await(q.reservation.until)
 		if due = earlier(due, q.lifetime.endsAt); q.overfull() {

@@ -120,6 +120,20 @@ func (m *Map[V]) Scan(visit func(key uint64, v V) bool) {
 	}
 }
 
+// Reverse is like Scan, from the highest key down.
+func (m *Map[V]) Reverse(visit func(key uint64, v V) bool) {
+	m.pages.Reverse(func(n uint64, p *page[V]) bool {
+		for left, rank := p.used, p.len()-1; left != 0; rank-- {
+			key := uint64(bits.Len32(left) - 1)
+			if !visit(n*perPage+key, p.at(rank)) {
+				return false
+			}
+			left &^= bit(key)
+		}
+		return true
+	})
+}
+
 func (m *Map[V]) from(key uint64) (*Iter[V], bool) {
 	it := m.Iter()
 	return it, it.Seek(key)

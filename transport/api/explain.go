@@ -18,6 +18,7 @@ const (
 	ExplainBreakerOpen       = "breaker_open"
 	ExplainBreakerProbing    = "breaker_probing"
 	ExplainBreakerNeedsAcks  = "breaker_needs_acks" // only consumers without acks have credit, and they get no probe messages
+	ExplainConsumerBreaker   = "consumer_breaker"   // consumers that keep failing get only probe messages
 	ExplainRate              = "rate"
 	ExplainScheduled         = "scheduled"
 	ExplainRetrying          = "retrying"

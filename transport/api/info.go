@@ -87,13 +87,13 @@ const (
 	BreakerHalfOpen BreakerState = 3
 )
 
-// BreakerInfo describes the circuit breaker of a queue.
+// BreakerInfo describes the circuit breaker of a queue or of a consumer.
 type BreakerInfo struct {
 	State      BreakerState
 	ByHand     bool   // opened by an operator, who has to close it
 	UntilMs    int64  // open: estimated time of the next probe, Unix milliseconds; otherwise 0
-	OpenMs     uint32 // how long the breaker stays open, this time or next time
-	Outcomes   uint32 // in the window
+	OpenMs     uint32 // the pause between probes
+	Outcomes   uint32 // attempts that it has counted; from machine version 6 on, all of them have failed
 	Failures   uint32 // included in Outcomes
 	Downstream uint32 // consecutive downstream failures
 	Probes     uint32 `body:"required"` // half open: leases in this round

@@ -133,6 +133,15 @@ func (s *QueueSettings) RetryDelay(failures uint32) int64 {
 	return min(delay, most)
 }
 
+// NextProbePause returns the pause of an open circuit breaker that follows another one, in milliseconds. It grows
+// further after a reject, because each probe then costs a message.
+func NextProbePause(millis uint32, rejected bool) uint32 {
+	if rejected {
+		return min(millis+millis/2, RejectPauseMillis)
+	}
+	return min(millis+millis/2, BreakerOpenMillis)
+}
+
 // TopicSettings are the settings of a topic. Zero values mean the defaults.
 type TopicSettings struct {
 	DedupMs       uint32 `json:"dedup,omitempty"` // as for a queue; checked once, before the subscriptions

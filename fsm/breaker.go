@@ -1,0 +1,350 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A circuit breaker spares a service that is down, and the failure limits of the messages. It must not stop
+// healthy messages because others are poison, or because a worker is broken or hangs. The rules:
+//
+//  1. Ten failures without an ack open it, and so do five downstream failures in a row. A retry votes only if
+//     its previous delivery also began after the last ack, so old poison messages do not open it. Neither
+//     does a message that fails alone on its way to the failure limit.
+//  2. It delivers a probe after each pause, and does not wait for the result. The pause grows up to 10 s.
+//     After such a pause without a failure the probes double, for workers that settle late or in batches.
+//  3. Probes alternate between the newest and the oldest message with the fewest attempts, see probe.go.
+//  4. Unless it is closed, a failure counts against its message only if none has counted for five minutes.
+//     In a message group or an exclusive queue, where the message holds up others, this is one minute.
+//  5. Any ack closes it, unless an operator has opened it.
+//  6. The ack of a message that failed five times shows that failures pass. For a minute after it, no
+//     message reaches the failure limit, unless it has had 50 attempts.
+//  7. Each consumer has a breaker of its own, so that a broken worker gets only probes. While the queue's
+//     breaker is open, no failure votes against a consumer. The ack that ends an outage closes all breakers.
+//
+// The state is open during a pause, and half open while a probe waits for a message or a consumer.
+// breaker_old.go has the rules of machine versions 1 to 5.
+
+// These limits decide outcomes, so a change needs a new machine version. Package api has the pauses.
+const (
+	breakerDownstream = 5    // downstream failures in a row that open it
+	probesMax         = 1024 // in a round
+
+	countEveryMillis        = 300_000 // rule 4
+	countOrderedEveryMillis = 60_000
+
+	passingFailures   = 5 // rule 6
+	spareMillis       = 60_000
+	sparedAttemptsMax = 50
+)
+
+// breaker is the circuit breaker of a queue or of a consumer. Its times are on the lease clock.
+type breaker struct {
+	state       api.BreakerState
+	byHand      bool   // opened by an operator, until one closes it
+	until       int64  // end of the pause; 0: by hand, or not open
+	pauseMillis uint32 // length of this pause, or of the first one
+
+	// While it is closed, the failures since the last ack. Then those that opened it.
+	votes      uint32
+	downstream uint32 // in a row
+	ackToken   uint64 // last token of the state at that ack
+	lastVoter  messageID
+
+	lastError       string // of the last failure since it was closed; "" in version 1
+	lastErrorMillis int64  // wall clock; 0: none
+	rejected        bool   // that failure was a reject, which has cost a message
+
+	round  uint32 // number of probes in the last round
+	spent  uint32 // half open: those that were delivered; before version 6, those that succeeded
+	silent bool   // nothing has failed since the round began
+	newest bool   // the next probe is the newest message
+
+	countedAt  int64 // when a failure last counted against a message
+	spareUntil int64 // rule 6
+
+	old oldBreaker
+}
+
+// newBreaker returns a closed breaker.
+func (s *view) newBreaker() *breaker {
+	if !s.version.ProbesWithoutResults() {
+		return newOldBreaker()
+	}
+	return &breaker{state: api.BreakerClosed, pauseMillis: api.MinProbePauseMillis, ackToken: s.tokens}
+}
+
+func (b *breaker) clone() *breaker {
+	if b == nil {
+		return nil
+	}
+	c := *b
+	return &c
+}
+
+// isClosed reports whether a breaker is closed, or there is none.
+func (b *breaker) isClosed() bool { return b == nil || b.state == api.BreakerClosed }
+
+func (b *breaker) isHalfOpen() bool { return b != nil && b.state == api.BreakerHalfOpen }
+
+// probesLeft returns how many more messages a half-open breaker lets through.
+func (b *breaker) probesLeft() uint32 { return b.round - b.spent - b.old.running }
+
+// allows reports whether one more message may be delivered.
+func (b *breaker) allows() bool { return b.isClosed() || (b.isHalfOpen() && b.probesLeft() > 0) }
+
+// allowsConsumer reports whether a consumer may get messages. One without acks gets no
+// probes, because their outcome would stay unknown.
+func (b *breaker) allowsConsumer(c *consumer) bool { return !c.noAck || b.isClosed() }
+
+// report is the outcome of a lease for the breaker.
+type report uint8
+
+const (
+	reportNothing report = iota
+	reportSuccess
+	reportFailure
+	reportDownstream
+)
+
+// report returns the outcome for the breaker. A message that was returned unfinished, or
+// lost with its consumer, says nothing about the work itself.
+func (e *ending) report() report {
+	switch {
+	case e.outcome == toDone:
+		return reportSuccess
+	case e.outcome == toDead:
+		return reportFailure
+	case e.downstream:
+		return reportDownstream
+	case e.failed && e.cause != api.CauseSessionEnded:
+		return reportFailure
+	}
+	return reportNothing
+}
+
+// recordOutcome passes the end of a lease to the breakers of its queue and its consumer. It reports whether a
+// failure counts against the message. The caller calls updateAvailable and deliverLater.
+func (s *state) recordOutcome(q *queue, c *consumer, l *lease, e *ending) (counts bool) {
+	switch r := e.report(); {
+	case q.breaker == nil:
+	case !s.version.ProbesWithoutResults():
+		return s.recordOldOutcome(q, l.token, r, e.note)
+	case r == reportSuccess:
+		s.recordAck(q, c, &l.message)
+	case r != reportNothing:
+		return s.recordFailure(q, c, l, e)
+	case e.failed: // only the failure limit ends a message that crashes its consumers, and more probes would crash more
+		q.breaker.stopDoubling()
+		c.breaker.stopDoubling()
+	}
+	return true
+}
+
+// recordAck closes the breakers of a queue and of a consumer, which may be nil.
+func (s *state) recordAck(q *queue, c *consumer, m *message) {
+	b := q.breaker
+	if b == nil || b.byHand || !s.version.ProbesWithoutResults() {
+		return
+	}
+	if c != nil && c.breaker != nil {
+		// A consumer that failed and works again shows that an outage is over. If the others went on waiting, it
+		// would get the whole backlog. A consumer that has not failed shows nothing about the others.
+		if !b.isClosed() || !c.breaker.isClosed() {
+			s.closeConsumerBreakers(q)
+		}
+		c.breaker = nil
+	}
+	spareUntil := b.spareUntil
+	if m.failures >= passingFailures {
+		spareUntil = s.clock.LeaseMillis + spareMillis
+	}
+	s.timers.move(timerBreaker, q.id, &b.until, 0)
+	*b = breaker{state: api.BreakerClosed, pauseMillis: api.MinProbePauseMillis, ackToken: s.tokens, spareUntil: spareUntil}
+}
+
+// closeConsumerBreakers removes the breakers of a queue's consumers. The caller calls deliverLater.
+func (s *state) closeConsumerBreakers(q *queue) {
+	q.members.Scan(func(serial uint64, _ struct{}) bool {
+		if c, _ := s.consumers.Get(serial); c.breaker != nil {
+			c = s.consumer(serial)
+			s.timers.move(timerConsumerBreaker, serial, &c.breaker.until, 0)
+			c.breaker = nil
+			s.updateAvailable(q, c)
+		}
+		return true
+	})
+}
+
+// recordFailure reports whether a failure counts against its message. The queue's breaker decides that, or while
+// it is closed the consumer's. A take has no breaker, because it ends with its leases.
+func (s *state) recordFailure(q *queue, c *consumer, l *lease, e *ending) (counts bool) {
+	b, now := q.breaker, s.clock.LeaseMillis
+	if b.byHand {
+		return false
+	}
+	if c.breaker == nil && !c.isTake() {
+		c.breaker = s.newBreaker()
+	}
+	deciding := b
+	if b.isClosed() && !c.breaker.isClosed() {
+		deciding = c.breaker
+	}
+	every := int64(countEveryMillis)
+	if q.settings.Exclusive || q.isGroup(l.subqueue) {
+		every = countOrderedEveryMillis
+	}
+	counts = deciding.isClosed() || (!e.downstream && now-deciding.countedAt >= every)
+	if counts {
+		deciding.countedAt = now
+	}
+
+	if own := c.breaker; own != nil {
+		own.noteFailure(e, s.clock)
+		if b.isClosed() && own.vote(q, l, e) {
+			s.trip(own, timerConsumerBreaker, c.serial)
+		}
+	}
+	b.noteFailure(e, s.clock)
+	if b.vote(q, l, e) {
+		s.trip(b, timerBreaker, q.id)
+	}
+	spared := e.failed && now < b.spareUntil && q.failuresUsed(l.failures+1) && l.attempts < sparedAttemptsMax
+	return counts && !spared
+}
+
+func (b *breaker) noteFailure(e *ending, now command.Clock) {
+	b.lastError, b.lastErrorMillis, b.rejected = e.note, now.WallMillis, e.outcome == toDead
+	b.stopDoubling()
+}
+
+// stopDoubling leaves at most one probe in this round, and one in the next.
+func (b *breaker) stopDoubling() {
+	if b.isClosed() {
+		return
+	}
+	b.silent = false
+	if b.isHalfOpen() {
+		b.round = b.spent + 1
+	}
+}
+
+// vote counts a failure in a closed breaker, and reports whether it must open.
+func (b *breaker) vote(q *queue, l *lease, e *ending) (trips bool) {
+	if !b.isClosed() {
+		return false
+	}
+	b.downstream++
+	if !e.downstream {
+		b.downstream = 0
+	}
+	if l.attempts == 1 || l.lastToken > b.ackToken {
+		alone := e.failed && q.settings.FailureLimit > 0 && l.id() == b.lastVoter
+		b.votes, b.lastVoter = b.votes+1, l.id()
+		trips = b.votes >= api.BreakerFailures && !alone
+	}
+	return trips || b.downstream >= breakerDownstream
+}
+
+// trip opens a closed breaker. The kind of its timer and the ID name its owner.
+func (s *state) trip(b *breaker, kind timerKind, id uint64) {
+	b.newest, b.countedAt = true, s.clock.LeaseMillis
+	s.pauseBreaker(b, kind, id)
+}
+
+func (s *state) pauseBreaker(b *breaker, kind timerKind, id uint64) {
+	b.state, b.spent = api.BreakerIsOpen, 0
+	s.timers.move(kind, id, &b.until, s.clock.LeaseMillis+int64(b.pauseMillis))
+}
+
+// endPause begins a round of probes.
+func (s *state) endPause(b *breaker, kind timerKind, id uint64) {
+	s.timers.move(kind, id, &b.until, 0)
+	if !s.version.ProbesWithoutResults() {
+		b.beginOldRound(1)
+		return
+	}
+	round := uint32(1)
+	if b.silent && b.pauseMillis >= api.BreakerOpenMillis {
+		round = min(2*b.round, probesMax)
+	}
+	b.state, b.round, b.silent = api.BreakerHalfOpen, round, true
+}
+
+// wakeConsumer ends the pause of a consumer's breaker. It returns false if the entry's budget is used up.
+func (s *state) wakeConsumer(c *consumer) bool {
+	if !s.work.budget.take(workTimed, 1) {
+		return false
+	}
+	q := s.queue(c.queue)
+	s.endPause(c.breaker, timerConsumerBreaker, c.serial)
+	s.updateAvailable(q, c)
+	s.deliverLater(q)
+	return true
+}
+
+// recordLease counts a new lease as a probe of the breakers that are half open. The caller calls endTurn.
+func (s *state) recordLease(q *queue, c *consumer, token uint64) {
+	if !s.version.ProbesWithoutResults() {
+		q.breaker.addOldProbe(token)
+		return
+	}
+	s.spendProbe(q.breaker, timerBreaker, q.id)
+	s.spendProbe(c.breaker, timerConsumerBreaker, c.serial)
+}
+
+// spendProbe begins the next pause after the last probe of a round.
+func (s *state) spendProbe(b *breaker, kind timerKind, id uint64) {
+	if !b.isHalfOpen() {
+		return
+	}
+	b.spent, b.newest = b.spent+1, !b.newest
+	if b.probesLeft() == 0 {
+		b.pauseMillis = api.NextProbePause(b.pauseMillis, b.rejected)
+		s.pauseBreaker(b, kind, id)
+	}
+}
+
+// switchBreaker opens or closes a breaker by hand.
+func (s *state) switchBreaker(_ *session, c *command.Breaker) Result {
+	q := s.queueNamed(c.Queue)
+	switch {
+	case q == nil:
+		return s.notFound(c.Queue, "")
+	case q.breaker == nil:
+		return Result{Code: api.CodeInvalid, Detail: "the queue has no circuit breaker"}
+	case c.Action != api.BreakerOpen && c.Action != api.BreakerClose:
+		return Result{Code: api.CodeInvalid, Detail: "action is unknown"}
+	}
+	s.removeBreakers(q)
+	q.breaker = s.newBreaker()
+	if c.Action == api.BreakerOpen {
+		q.breaker.state, q.breaker.byHand = api.BreakerIsOpen, true
+	}
+	s.deliverLater(q)
+	return Result{}
+}
+
+// removeBreakers removes the breakers of a queue that has one, and of its consumers.
+func (s *state) removeBreakers(q *queue) {
+	s.timers.move(timerBreaker, q.id, &q.breaker.until, 0)
+	q.breaker = nil
+	s.closeConsumerBreakers(q)
+}
+
+func (b *breaker) info(v command.Version, now command.Clock) api.BreakerInfo {
+	if b == nil {
+		return api.BreakerInfo{}
+	}
+	failures := max(b.votes, b.downstream)
+	i := api.BreakerInfo{State: b.state, ByHand: b.byHand, OpenMs: b.pauseMillis,
+		Outcomes: failures, Failures: failures, Downstream: b.downstream, Probes: b.spent,
+		LastError: b.lastError, LastErrorMs: b.lastErrorMillis}
+	if !v.ProbesWithoutResults() {
+		i.Outcomes, i.Failures, i.Probes = b.old.known, b.old.failures(), b.old.running
+	}
+	if b.until != 0 {
+		i.UntilMs = now.OnWall(b.until)
+	}
+	return i
+}

@@ -1,0 +1,78 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// checkOwnBreaker checks that a consumer has a breaker only if it can fail in a queue with one.
+func (s *checker) checkOwnBreaker(q *queue, c *consumer) error {
+	if b := c.breaker; b != nil && (q.breaker == nil || c.noAck || b.byHand || !s.isValidBreaker(b)) {
+		return fmt.Errorf("breaker %+v in a queue with the breaker %+v", *b, q.breaker)
+	}
+	return nil
+}
+
+func (s *checker) isValidBreaker(b *breaker) bool {
+	if !s.version.ProbesWithoutResults() {
+		return b.isValidOld()
+	}
+	if b.pauseMillis < api.MinProbePauseMillis || b.pauseMillis > api.RejectPauseMillis || b.round > probesMax || b.old != (oldBreaker{}) {
+		return false
+	}
+	if b.until < 0 || b.countedAt < 0 || b.countedAt > s.clock.LeaseMillis || b.ackToken > s.tokens || (b.silent && b.round == 0) {
+		return false
+	}
+	switch b.state {
+	case api.BreakerClosed:
+		return !b.byHand && b.until == 0 && b.round == 0 && b.spent == 0 && b.downstream < breakerDownstream
+	case api.BreakerIsOpen:
+		return b.byHand == (b.until == 0) && b.spent == 0
+	case api.BreakerHalfOpen:
+		return !b.byHand && b.until == 0 && b.spent < b.round
+	}
+	return false
+}
+
+func (b *breaker) isValidOld() bool {
+	if b.pauseMillis < api.BreakerOpenMillis || b.pauseMillis > api.MaxBreakerOpenMillis || b.until < 0 {
+		return false
+	}
+	if b.old.known > oldWindow || b.old.outcomes >= 1<<b.old.known || b.downstream > b.old.failures() || len(b.lastError) > api.MaxErrorBytes {
+		return false
+	}
+	c := b.oldCause() // the fields that may differ from those of a new one
+	c.state, c.byHand, c.until = b.state, b.byHand, b.until
+	switch b.state {
+	case api.BreakerClosed:
+		c.pauseMillis, c.until = api.BreakerOpenMillis, 0
+		return *b == c && !b.byHand && !b.hasOldTripped()
+	case api.BreakerIsOpen:
+		return *b == c && b.byHand == (b.until == 0)
+	case api.BreakerHalfOpen:
+		c.round, c.spent, c.old = b.round, b.spent, b.old
+		return *b == c && !b.byHand && b.until == 0 && slices.Contains([]uint32{1, 2, oldRoundMax}, b.round) &&
+			b.spent < b.round && b.old.running+b.spent <= b.round
+	}
+	return false
+}
+
+// checkProbes checks that the probes whose results the breaker awaits are leases of the queue.
+func (q *queue) checkProbes() error {
+	b, found := &q.breaker.old, uint32(0)
+	if b.running == 0 {
+		return nil
+	}
+	q.leased.Scan(func(_ uint64, l lease) bool {
+		if slices.Contains(b.probes[:b.running], l.token) {
+			found++
+		}
+		return true
+	})
+	if found != b.running {
+		return fmt.Errorf("%d leases of %d probes", found, b.running)
+	}
+	return nil
+}

@@ -1,0 +1,164 @@
+//go:build !race && !invariants
+
+package fsm
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var workersVersion = flag.Uint("workers-version", uint(command.VersionCurrent), "machine version for the tests of workers' faults")
+
+const (
+	second = time.Second
+	minute = time.Minute
+	hour   = time.Hour
+
+	onlyBacklog = -1 // for situation.every
+	noTail      = time.Nanosecond
+	unlimited   = 10_000 // prefetch
+)
+
+// workerFaults has the highest cost that each situation may have. The guide to retries quotes some of them:
+// go test ./fsm -run TestFaultsOfWorkersCost -v prints all figures.
+var workerFaults = []struct {
+	name          string
+	without, with cost // the breaker
+	situation
+}{
+	{"outage of a minute", cost{120, 1800, 0}, cost{75, 40, 0}, situation{outage: minute}},
+	{"outage of an hour", cost{520, 38000, 3400}, cost{3650, 400, 0}, situation{outage: hour, every: second, duration: hour + 5*minute}},
+	{"flapping", cost{30, 2400, 0}, cost{30, 250, 0}, situation{outage: 4 * minute, flap: 15 * second}},
+	{"10% poison", cost{2, 3200, 0}, cost{2, 3200, 0}, situation{poison: 0.1}},
+	{"30% poison", cost{2, 9000, 0}, cost{2, 9000, 0}, situation{poison: 0.3}},
+	{"90% poison", cost{2, 25000, 0}, cost{1100, 25000, 0}, situation{poison: 0.9}},
+	{"200 poison in a row", cost{2, 2000, 0}, cost{2, 2200, 0}, situation{backlog: 200, poisoned: 200}},
+	{"200 poison in a row, with a TTL", cost{2, 2000, 0}, cost{2, 2200, 0}, situation{backlog: 200, poisoned: 200, ttl: true}},
+	{"200 poison of a high priority", cost{2, 2000, 0}, cost{2, 2200, 0}, situation{backlog: 200, poisoned: 200, urgent: true}},
+	{"39 rejects in a row", cost{2, 39, 0}, cost{2, 39, 0}, situation{backlog: 39, poisoned: 39, rejects: true}},
+	{"no backoff, outage of a minute", cost{2, 3300, 330}, cost{75, 40, 1}, situation{noBackoff: true, outage: minute}},
+	// The first message of this outage may be alone until it has nearly reached its limit.
+	{"one a minute, outage of an hour", cost{520, 700, 60}, cost{3650, 400, 1},
+		situation{every: minute, duration: hour + 5*minute, outage: hour}},
+	{"five messages, outage of an hour", cost{0, 50, 5}, cost{3900, 400, 0}, situation{every: onlyBacklog, backlog: 5, outage: hour}},
+	{"one a minute, one poison", cost{1, 10, 0}, cost{1, 10, 0}, situation{every: minute, duration: hour, backlog: 1, poisoned: 1}},
+	{"20 groups, outage of an hour", cost{3600, 1800, 170}, cost{3700, 400, 7},
+		situation{groups: 20, every: second, duration: hour + 5*minute, outage: hour}},
+	{"20 groups, all heads poison", cost{520, 200, 0}, cost{10000, 1100, 0},
+		situation{groups: 20, every: onlyBacklog, backlog: 400, poisoned: 20, tail: 6 * hour}},
+	{"backlog of 100, outage of an hour", cost{0, 1000, 100}, cost{3650, 400, 0}, situation{every: onlyBacklog, backlog: 100, outage: hour}},
+	{"90% fail for ten minutes", cost{520, 17000, 300}, cost{800, 17000, 30},
+		situation{outage: 10 * minute, failing: 0.9, duration: 700 * second}},
+	{"prefetch 100, late acks", cost{720, 8000, 250}, cost{660, 250, 0},
+		situation{prefetch: 100, workers: 20, work: 10 * second, every: second * 2 / 3, outage: 10 * minute, duration: 700 * second}},
+	{"batches of ten, outage of five minutes", cost{520, 12000, 0}, cost{360, 250, 0},
+		situation{batch: 10, prefetch: 10, outage: 5 * minute, duration: 20 * minute, tail: noTail}},
+	{"Celery ETA, outage of five minutes", cost{520, 6200, 0}, cost{360, 60, 0},
+		situation{held: 0.5, prefetch: unlimited, outage: 5 * minute}},
+	{"rejects, outage of an hour", cost{2, 3900, 3900}, cost{3650, 100, 100},
+		situation{rejects: true, outage: hour, every: second, duration: hour + 5*minute}},
+	{"one broken worker", cost{250, 4300, 12}, cost{10, 150, 0}, situation{broken: 1, work: 400 * time.Millisecond}},
+	{"one broken worker that reconnects", cost{250, 4300, 12}, cost{250, 4300, 7},
+		situation{broken: 1, work: 400 * time.Millisecond, reconnects: true}},
+	{"20 groups, one broken worker", cost{40, 1100, 0}, cost{5, 150, 0}, situation{groups: 20, broken: 1}},
+	{"three broken workers", cost{520, 12000, 450}, cost{10, 400, 0}, situation{broken: 3, work: 100 * time.Millisecond}},
+	{"only worker broken for ten minutes", cost{520, 28000, 850}, cost{620, 100, 0},
+		situation{workers: 1, outage: 10 * minute, duration: 700 * second}},
+	{"one hung worker, outage of a minute", cost{120, 1800, 0}, cost{75, 40, 0}, situation{hung: 1, outage: minute}},
+	{"downstream, outage of a minute", cost{120, 1800, 0}, cost{75, 40, 0}, situation{downstream: true, outage: minute}},
+}
+
+func simulate(t *testing.T, x situation, breaker bool, seed uint64) *workerSim {
+	w := newWorkerSim(t, x, command.Version(*workersVersion), breaker, seed)
+	w.run()
+	return w
+}
+
+func TestFaultsOfWorkersCostHealthyMessagesLittle(t *testing.T) { checkWorkerFaults(t, 1) }
+
+func TestFaultsOfWorkersWithMoreSeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	checkWorkerFaults(t, 0, 2)
+	checkMixtures(t, 20, 300)
+}
+
+func checkWorkerFaults(t *testing.T, seeds ...uint64) {
+	for _, row := range workerFaults {
+		t.Run(row.name, func(t *testing.T) {
+			for _, seed := range seeds {
+				without, with := simulate(t, row.situation, false, seed).cost(), simulate(t, row.situation, true, seed).cost()
+				t.Logf("seed %d, p99 delay in seconds/failed deliveries/healthy dead letters: %v without the breaker, %v with it", seed, without, with)
+				if !without.within(row.without) || !with.within(row.with) {
+					t.Errorf("the bounds are %v without the breaker, and %v with it", row.without, row.with)
+				}
+			}
+		})
+	}
+}
+
+// Slow acks keep the queue's breaker closed in the first minutes of the outage, so the workers' own breakers open.
+func TestFirstWorkerThatRecoversDoesNotTakeTheWholeBacklog(t *testing.T) {
+	x := situation{prefetch: unlimited, workers: 20, work: 10 * second, every: 2 * second, duration: minute, backlog: 1000, outage: 10 * minute, tail: hour}
+	for seed := range uint64(3) {
+		w := simulate(t, x, true, seed)
+		for _, k := range w.team {
+			if k.handled > 2*x.backlog/x.workers {
+				t.Errorf("seed %d: worker %d has handled %d messages, at a cost of %v", seed, k.number, k.handled, w.cost())
+			}
+		}
+	}
+}
+
+// mixture returns a situation with several faults. At least one worker is healthy, and a batch is always one message,
+// because a worker would wait for the rest of its last batch.
+func mixture(r *rand.Rand) situation {
+	oneOf := func(values ...int) int { return values[r.IntN(len(values))] }
+	sometimes := func() bool { return r.IntN(4) == 0 }
+	x := situation{
+		every: time.Duration(oneOf(onlyBacklog, 1, 10)) * second, duration: 2 * minute, tail: 1000 * hour,
+		backlog: oneOf(0, 5, 40), poisoned: oneOf(0, 1, 12), poison: float64(oneOf(0, 0, 10, 30)) / 100, groups: oneOf(0, 0, 3, 20),
+		urgent: sometimes(), singleActive: sometimes(), noBackoff: sometimes(),
+		outage: time.Duration(oneOf(0, 5, 60, 600)) * second, flap: time.Duration(oneOf(0, 0, 15)) * second, failing: float64(oneOf(100, 100, 90)) / 100,
+		prefetch: uint32(oneOf(1, 1, 10, unlimited)), work: time.Duration(oneOf(50, 2000)) * time.Millisecond,
+		crashes: float64(oneOf(0, 0, 5)) / 100, reconnects: sometimes(), rejects: sometimes(),
+	}
+	if !x.singleActive {
+		x.broken, x.hung = oneOf(0, 0, 1, 2), oneOf(0, 0, 1)
+	}
+	if x.hung > 0 {
+		x.lease = 10 * minute
+	}
+	x.downstream = x.poison == 0 && x.poisoned == 0 && sometimes() // such a failure leads to no limit
+	return x
+}
+
+func TestEveryMessageEndsUnderMixedFaults(t *testing.T) { checkMixtures(t, 0, 20) }
+
+func checkMixtures(t *testing.T, firstSeed, end uint64) {
+	for seed := firstSeed; seed < end; seed++ {
+		x := mixture(rand.New(rand.NewPCG(seed, 1)))
+		for _, breaker := range []bool{false, true} {
+			t.Run(fmt.Sprint("seed ", seed, " breaker ", breaker), func(t *testing.T) {
+				w := newWorkerSim(t, x, command.Version(*workersVersion), breaker, seed)
+				w.checkEach = 97
+				w.run()
+				acked := 0
+				for _, k := range w.team {
+					acked += k.handled
+				}
+				dead := w.publisher.queue("q" + api.DeadLetterSuffix).Ready
+				if published := len(w.jobs) - 1; acked+int(dead) != published {
+					t.Errorf("%d of %d messages were acked, and %d are dead letters\n%+v\n%+v", acked, published, dead, x, w.publisher.queue("q"))
+				}
+			})
+		}
+	}
+}
