@@ -69,6 +69,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 	if code, text := c.Fault(); code != api.CodeOK {
 		return refuse(code, "%s", text)
 	}
+	if c.NamesWaitForRetry() {
+		return in.require(command.VersionWaitForRetry, "waiting for retries")
+	}
 	if c.NamesMinAge() {
 		return in.require(command.VersionMinAge, "a minimum age")
 	}

@@ -504,7 +504,7 @@ func (s *checker) checkThrottling(q *queue) error {
 
 // checkNothingDeliverable checks that no consumer could get a message that waits.
 func (s *checker) checkNothingDeliverable(q *queue) error {
-	if q.paused || !q.breaker.allows() {
+	if q.paused || q.awaitsRetry() || !q.breaker.allows() {
 		return nil
 	}
 	serial, found := s.nextConsumer(q)

@@ -26,7 +26,7 @@ func (l *scriptLine) options() api.QueueOptions {
 }
 
 // rules parses: [owned] [auto-delete] [unused=ms] [ready=N] [ready-bytes=N] [refuse] [highest=N] [drop-dead] [dlx=exchange[:key]]
-// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms]
+// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms] [wait-for-retry]
 func (l *scriptLine) rules() api.QueueRules {
 	limit := func(key string) api.Limit {
 		_, set := l.get(key)
@@ -34,14 +34,15 @@ func (l *scriptLine) rules() api.QueueRules {
 	}
 	r := api.QueueRules{Owned: l.flag("owned"), AutoDelete: l.flag("auto-delete"), ExpiresAfterMs: l.num("unused", 0), MaxReady: limit("ready"),
 		MaxReadyBytes: limit("ready-bytes"), RefuseWhenFull: l.flag("refuse"), MaxPriority: limit("highest"), DropDeadLetters: l.flag("drop-dead"),
-		Unique: l.flag("unique"), UniqueReplace: l.flag("unique-replace"), DeadLetterTTLMs: l.num("dlq-ttl", 0), MinAgeMs: l.num("min-age", 0)}
+		Unique: l.flag("unique"), UniqueReplace: l.flag("unique-replace"), DeadLetterTTLMs: l.num("dlq-ttl", 0), MinAgeMs: l.num("min-age", 0),
+		WaitForRetry: l.flag("wait-for-retry")}
 	route := &r.DeadLetterRoute
 	_, route.Set = l.get("dlx")
 	route.Exchange, route.Key, route.HasKey = strings.Cut(l.text("dlx"), ":")
 	return r
 }
 
-// changeOptions parses: options s1 q [remove=name,...] [no-target] [no-unique] [no-replace], and options.
+// changeOptions parses: options s1 q [remove=name,...] [no-target] [no-unique] [no-replace] [no-wait], and options.
 func (l *scriptLine) changeOptions(h command.OpHeader) command.Command {
 	var rules api.RuleSet
 	if l.flag("no-unique") {
@@ -49,6 +50,9 @@ func (l *scriptLine) changeOptions(h command.OpHeader) command.Command {
 	}
 	if l.flag("no-replace") {
 		rules |= api.RuleUniqueReplace
+	}
+	if l.flag("no-wait") {
+		rules |= api.RuleWaitForRetry
 	}
 	return &command.QueueOptions{OpHeader: h, Queue: l.word(2),
 		Change: api.OptionsChange{Set: l.options(), RemoveLabels: l.list("remove"), RemoveTarget: l.flag("no-target"), RemoveRules: rules}}

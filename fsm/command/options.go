@@ -11,6 +11,12 @@ const VersionMinAge Version = 4
 // KeepsMinAge reports whether queues can have a minimum age, before which no message expires.
 func (v Version) KeepsMinAge() bool { return v >= VersionMinAge }
 
+// VersionWaitForRetry is the first version with the option WaitForRetry.
+const VersionWaitForRetry Version = 6
+
+// WaitsForRetries reports whether an exclusive queue can stop its deliveries while a message waits for a retry.
+func (v Version) WaitsForRetries() bool { return v >= VersionWaitForRetry }
+
 // RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
 // age counts from then, and its deliveries say that it was moved.
 func (v Version) RemembersMoves() bool { return v >= 4 }
@@ -123,13 +129,16 @@ func (f *codec) options(o *api.QueueOptions) {
 	f.bool(&r.Unique)
 	f.bool(&r.UniqueReplace)
 	f.uint(&r.DeadLetterTTLMs)
-	if f.extended(r.MinAgeMs != 0) {
+	if f.extended(r.MinAgeMs != 0 || r.WaitForRetry) {
 		f.uint(&r.MinAgeMs)
+		if f.extended(r.WaitForRetry) {
+			f.bool(&r.WaitForRetry)
+		}
 	}
 }
 
-// extended writes or reads a nil that announces the rules of version 4, and reports whether they follow. So
-// options without them have the bytes of version 3. The field behind options is never nil.
+// extended writes or reads a nil that announces the rules of a later version, and reports whether they follow. So
+// options without them have the bytes of the version before. The field behind options is never nil.
 func (f *codec) extended(needed bool) bool {
 	if f.reads {
 		return f.in.Nil()

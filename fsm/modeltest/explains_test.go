@@ -46,7 +46,7 @@ func checkExplanations(m *Model, s fsm.State) error {
 }
 
 // readyCauses are the causes that can hold back ready messages.
-var readyCauses = []string{api.ExplainPaused, api.ExplainNoConsumer, api.ExplainConsumersDetached, api.ExplainNoCredit, api.ExplainAloneWaits,
+var readyCauses = []string{api.ExplainPaused, api.ExplainNoConsumer, api.ExplainConsumersDetached, api.ExplainNoCredit, api.ExplainAloneWaits, api.ExplainAwaitsRetry,
 	api.ExplainAloneHeld, api.ExplainExclusiveWaits, api.ExplainGroupsBusy, api.ExplainGroupsBlocked, api.ExplainGroupsParked,
 	api.ExplainBreakerOpen, api.ExplainBreakerProbing, api.ExplainBreakerNeedsAcks, api.ExplainConsumerBreaker, api.ExplainRate}
 
@@ -70,6 +70,7 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 		vacant = q.setAside()[0]
 	}
 	all.add(!q.hasToken() && (q.readyWithoutReservation() > 0 || vacant != nil), fsm.ExplainedCause{Kind: api.ExplainRate})
+	q.orderCauses(&all)
 	_, successors := q.countJobs()
 	all.some(api.ExplainScheduled, q.count(scheduled)-successors)
 	unreadable := uint64(0)

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Histories of one queue whose consumers crash often reach the rules for suspects, which other histories
@@ -74,6 +75,10 @@ func (g *generator) crashCommand(t *rapid.T) Command {
 			return Command{Command: &command.QueueCreate{OpHeader: g.headerOf(t, s.id), Queue: name, Settings: set}}
 		}
 		return Command{Command: &command.QueueUpdate{OpHeader: g.headerOf(t, s.id), Queue: name, Settings: set}}
+	case g.ordered && (!q.keepsOrder() || percent(t, "switch off") < 2):
+		c := api.QueueChange{Named: api.SettingExclusive, Settings: api.QueueSettings{Exclusive: true}}
+		c.Options.RemoveRules, c.Options.Set.Rules.WaitForRetry = api.RuleWaitForRetry, !q.keepsOrder()
+		return Command{Command: &command.QueueChange{OpHeader: g.headerOf(t, s.id), Queue: name, Change: c}}
 	case q.paused:
 		return Command{Command: &command.QueuePause{OpHeader: g.headerOf(t, s.id), Queue: name}}
 	case !slices.ContainsFunc(s.consumerList(), func(c *consumer) bool { return c.queue == q }):

@@ -58,6 +58,7 @@ type generator struct {
 
 	group     string // if not empty, the group of all messages that are published
 	crashes   bool   // most commands are from crashCommand
+	ordered   bool   // with crashes: that queue waits for its retries
 	letters   bool   // many are from letterCommand
 	reordered bool   // this entry has changed the order of deliveries of groups
 }

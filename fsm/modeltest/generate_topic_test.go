@@ -48,7 +48,7 @@ func (g *generator) subscribe(t *rapid.T) Command {
 	}
 	if g.m.version >= 3 && percent(t, "options") < 30 {
 		r := g.rules(t)
-		x.Options.Rules = api.QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs,
+		x.Options.Rules = api.QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs, WaitForRetry: r.WaitForRetry,
 			AutoDelete: percent(t, "not for subscriptions") < 10}
 	}
 	if percent(t, "wrong") < 4 {

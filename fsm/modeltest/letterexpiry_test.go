@@ -23,6 +23,9 @@ func (m *Model) setOptions(q *queue, o options) {
 		q.dlq.expiringSince = m.clock
 	}
 	for _, msg := range q.messages {
+		if q.keepsOrder() {
+			m.putBack(q, msg)
+		}
 		if !o.rules.Unique && msg.status == leased {
 			m.releaseSuccessor(q, msg)
 		}

@@ -35,7 +35,7 @@ func (q *queue) setAside() []*message {
 
 // nextAroundSuspects returns the next message that has to be delivered and its consumer, or nil.
 func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
-	for !q.paused && q.breaker.allows() && q.hasToken() {
+	for !q.paused && !q.awaitsRetry() && q.breaker.allows() && q.hasToken() {
 		idle := q.idleConsumer()
 		if idle != nil && m.hasExpired(q.setAside()[0]) {
 			idle = nil
@@ -59,6 +59,10 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			msg.suspect = true
 			q.updateTurns()
 			continue
+		case q.keepsOrder():
+			if c := q.consumerForSuspect(msg.size()); c != nil && len(c.held) == 0 {
+				return msg, c
+			}
 		case len(q.setAside()) < m.bounds.Suspects:
 			msg.aside = true
 			q.updateTurns()

@@ -37,6 +37,7 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.AutoDelete = set.AutoDelete || r.AutoDelete && kept(api.RuleAutoDelete)
 	next.RefuseWhenFull = set.RefuseWhenFull || r.RefuseWhenFull && kept(api.RuleRefuseWhenFull)
 	next.DropDeadLetters = set.DropDeadLetters || r.DropDeadLetters && kept(api.RuleDropDeadLetters)
+	next.WaitForRetry = set.WaitForRetry || (r.WaitForRetry && kept(api.RuleWaitForRetry))
 	next.UniqueReplace = set.UniqueReplace || r.UniqueReplace && kept(api.RuleUnique) && kept(api.RuleUniqueReplace)
 	next.Unique = set.Unique || set.UniqueReplace || r.Unique && kept(api.RuleUnique)
 	next.DeadLetterTTLMs = cmp.Or(set.DeadLetterTTLMs, onlyIf(kept(api.RuleDeadLetterTTL), r.DeadLetterTTLMs))
@@ -268,6 +269,7 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 	if g.m.version >= 4 {
 		r.MinAgeMs = uint64(choose(t, "minimum age", 0, 0, 2500, 30_000))
 	}
+	r.WaitForRetry = g.m.version >= 6 && percent(t, "wait for retry") < 50
 	r.Unique, r.UniqueReplace = g.jobRules(t)
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}

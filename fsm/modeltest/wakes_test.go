@@ -107,7 +107,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 // nextToken returns when the next token of the rate limit is there, if a message waits only
 // for that; 0: none does.
 func (q *queue) nextToken(now int64) int64 {
-	if q.paused || q.hasToken() || !q.breaker.allows() {
+	if q.paused || q.awaitsRetry() || q.hasToken() || !q.breaker.allows() {
 		return 0
 	}
 	if msg := q.nextMessage(); msg == nil || msg.suspect || q.nextConsumer(msg) == nil {

@@ -22,6 +22,7 @@ const (
 	ExplainRate              = "rate"
 	ExplainScheduled         = "scheduled"
 	ExplainRetrying          = "retrying"
+	ExplainAwaitsRetry       = "awaits_retry"  // an exclusive queue delivers nothing until its retries are due
 	ExplainRequeueLoop       = "requeue_loop"  // messages keep returning without backoff; the text has three lines: the fact, advice and a command
 	ExplainSuccessors        = "successors"    // unique jobs that wait until the leased messages with their IDs are settled
 	ExplainUnreadable        = "unreadable"    // messages that no node can read from its disk

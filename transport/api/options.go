@@ -52,6 +52,11 @@ func (c *OptionsChange) NamesMinAge() bool {
 	return c.Set.Rules.MinAgeMs != 0 || c.RemoveRules&RuleMinAge != 0
 }
 
+// NamesWaitForRetry reports whether the change sets or removes WaitForRetry, which needs machine version 6.
+func (c *OptionsChange) NamesWaitForRetry() bool {
+	return c.Set.Rules.WaitForRetry || c.RemoveRules&RuleWaitForRetry != 0
+}
+
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (c *OptionsChange) Fault() (Code, string) {

@@ -36,11 +36,16 @@ type QueueRules struct {
 	// From machine version 4 on:
 
 	MinAgeMs uint64 // a message that has waited for less does not expire, whatever its TTL is
+
+	// From machine version 6 on:
+
+	WaitForRetry bool // an exclusive queue delivers nothing while a message waits for a retry
 }
 
 // FitSubscription reports whether a subscription can have the rules.
 func (r QueueRules) FitSubscription() bool {
-	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs}
+	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs,
+		WaitForRetry: r.WaitForRetry}
 }
 
 // OrNone returns the rules, or for nil the zero value.
@@ -87,8 +92,9 @@ const (
 	RuleUniqueReplace
 	RuleDeadLetterTTL
 	RuleMinAge
+	RuleWaitForRetry
 
-	allRules = RuleMinAge<<1 - 1
+	allRules = RuleWaitForRetry<<1 - 1
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -106,6 +112,7 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeField(&r.UniqueReplace, set.UniqueReplace, remove&(RuleUnique|RuleUniqueReplace))
 	changeField(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
 	changeField(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
+	changeField(&r.WaitForRetry, set.WaitForRetry, remove&RuleWaitForRetry)
 	return r
 }
 
@@ -157,6 +164,7 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
 	add(r.DeadLetterTTLMs > 0, "dead letters expire after %s", duration.Format(time.Duration(r.DeadLetterTTLMs)*time.Millisecond))
 	add(r.MinAgeMs > 0, "no message expires before it has waited %s", duration.Format(time.Duration(r.MinAgeMs)*time.Millisecond))
+	add(r.WaitForRetry, "waits for retries")
 	add(r.Unique && !r.UniqueReplace, "unique jobs")
 	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts

@@ -39,7 +39,7 @@ var otherCause = cause{reason: "other", plural: "queues are held up", command: "
 
 // harmless are the reasons that end by themselves, hold no message back, or have findings of their own.
 var harmless = slices.Concat(targetFaults, []string{
-	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
+	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainAwaitsRetry, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
 	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
 })

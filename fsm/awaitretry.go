@@ -1,0 +1,63 @@
+package fsm
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// An exclusive queue with the rule WaitForRetry lets no message overtake one that has failed:
+//
+//  1. It delivers nothing while a message waits for a retry.
+//  2. It sets no suspect aside (see isolation.go). The suspect stays at the front until the active
+//     consumer is idle.
+//
+// The queue stores nothing for this. Whatever ends the wait of a message must call deliverLater.
+
+// keepsOrder reports whether these rules apply to a queue.
+func (q *queue) keepsOrder() bool { return q.settings.Exclusive && q.rules().WaitForRetry }
+
+// awaitsRetry reports whether a queue delivers nothing now, because a message waits for a retry.
+func (q *queue) awaitsRetry() bool {
+	return q.keepsOrder() && q.timed != nil && q.timed.lease.Len() > 0
+}
+
+// waitForRetryChanged applies a change of the rule to a queue.
+func (s *state) waitForRetryChanged(q *queue) {
+	for q.keepsOrder() && q.reservations != nil {
+		sequence, _, _ := q.reservations.Min()
+		s.putBack(q, sequence)
+	}
+	s.deliverLater(q)
+}
+
+// idleFor returns a consumer that holds nothing and can get the chosen message.
+func (s *view) idleFor(q *queue, n *choice) (serial uint64, ok bool) {
+	serial, ok = s.pickForSuspect(q, n.message.size)
+	c, _ := s.consumers.Get(serial)
+	return serial, ok && c.held.Len() == 0
+}
+
+// deliverAlone delivers the chosen suspect to an idle consumer, and reports whether it could.
+func (s *state) deliverAlone(q *queue, n *choice) bool {
+	serial, ok := s.idleFor(q, n)
+	if ok {
+		q.count(n)
+		s.takeNext(q, n)
+		s.assign(q, s.consumer(serial), n.sequence, n.message)
+		q.counted(n)
+	}
+	return ok
+}
+
+// order adds the causes why a queue holds back ready messages to keep their order.
+func (e *explainer) order() {
+	q := e.q
+	if !q.keepsOrder() || q.ready() == 0 {
+		return
+	}
+	if q.awaitsRetry() {
+		last, _ := q.timed.lease.Max()
+		e.add(true, ExplainedCause{Kind: api.ExplainAwaitsRetry, Count: q.ready(), LeaseMillis: last.at})
+	}
+	n, ok := q.next(e.s.version)
+	if c, active := e.s.consumers.Get(q.active); active && ok && n.message.flags&flagSuspect != 0 {
+		e.add(c.held.Len() > 0, ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: uint64(c.held.Len())})
+	}
+}
