@@ -67,6 +67,9 @@ func (r *recording) hasShards() bool { return r.hasUsers() && r.commit != "80cf6
 // hasPolicies reports whether the recording has policies, and the other features of machine version 4.
 func (r *recording) hasPolicies() bool { return hasLargeMessages(r.commit) }
 
+// hasProtection reports whether the recording has open breakers, and the features of machine version 5.
+func (r *recording) hasProtection() bool { return r.hasPolicies() && r.commit != "0ea65b3a" }
+
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
 	env := map[string]string{"FERRY_URL": r.node.url, "FERRY_TIMEOUT": patience}
@@ -136,6 +139,11 @@ func (r *recording) requireContents() {
 		r.requireForwardedLetters()
 		r.requirePasswordAndPolicies()
 	}
+	if r.hasProtection() {
+		r.requirePrefixes()
+		r.requireHashing()
+		r.requireProtection()
+	}
 	if r.hasShards() {
 		r.ok("user", "add", "anonymous", "--admin") // for the doors
 		r.requireShardsAndJobs()
@@ -177,6 +185,53 @@ func (r *recording) requirePasswordAndPolicies() {
 		d := amqptest.Receive(t, letters)
 		require.Equal(t, []any{"oldest", queue}, []any{string(d.Body), d.Headers["x-first-death-queue"]})
 	}
+}
+
+// requirePrefixes tries the rights of a user who has a prefix, and of the right manage only a part.
+func (r *recording) requirePrefixes() {
+	require.Equal(r.t, "from app\n", r.as("app", "consume", "app-in", "--count", "1").out)
+	require.Equal(r.t, ExitOK, r.as("app", "publish", "app-in", "again").code)
+	require.Equal(r.t, ExitRefused, r.as("app", "publish", "work", "no").code)
+	require.Equal(r.t, ExitRefused, r.as("app", "queue", "delete", "app-in", "--force").code)
+}
+
+// requireHashing publishes the recorded keys again. Each must reach the queue that the released build chose.
+func (r *recording) requireHashing() {
+	const keys = 12
+	before := map[string]string{"part-1": r.ok("consume", "part-1"), "part-2": r.ok("consume", "part-2")}
+	require.Len(r.t, strings.Fields(before["part-1"]+before["part-2"]), keys)
+	for n := 1; n <= keys; n++ {
+		key := fmt.Sprint("customer-", n)
+		r.ok("exchange", "publish", "parts", "--key", key, key)
+	}
+	for queue, lines := range before {
+		require.NotEmpty(r.t, lines, queue)
+		r.requireMessages(queue, lines)
+	}
+}
+
+// requireProtection checks the queues of a policy with a circuit breaker. The breakers that were open or half
+// open deliver all messages to a worker that acks, and the one that was opened by hand waits until it is closed.
+func (r *recording) requireProtection() {
+	t := r.t
+	var jobs []string
+	for n := range 12 {
+		jobs = append(jobs, fmt.Sprintf("job %02d", n))
+	}
+	requireJobs := func(queue string) {
+		out := r.ok("consume", queue, "--count", fmt.Sprint(len(jobs)), "--idle", patience)
+		require.ElementsMatch(t, jobs, strings.Split(strings.TrimSpace(out), "\n"), queue)
+	}
+	breaker := func(queue string) string { return r.ok("breaker", "show", queue, "-o", "json") }
+	for _, queue := range []string{"vhost.safe.probing", "vhost.safe.failing"} {
+		require.Regexp(t, `"state":"(half.)?open"`, breaker(queue))
+		requireJobs(queue)
+	}
+	const held = "vhost.safe.held"
+	require.Contains(t, breaker(held), `"state":"open"`)
+	require.Empty(t, r.ok("consume", held))
+	r.ok("breaker", "close", held)
+	requireJobs(held)
 }
 
 func (r *recording) requireShardsAndJobs() {
@@ -260,7 +315,7 @@ func (r *recording) post(path string, header http.Header, body string) string {
 // machine version was raised, and for a cluster that is recovered from the folder.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
@@ -312,7 +367,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -322,10 +377,12 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 	t.Parallel()
 	ofVersion3 := []string{"a=backlog,rebuilds,reports,mail.fifo,failed.fifo", "b=orders,bills,audit,stopped,full", "c=billing.in", "d=clicks",
 		"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")}
+	ofVersion4 := append([]string{"f=vhost.store.>,large,imports,parked"}, ofVersion3...)
 	for commit, shards := range map[string][]string{
 		"80cf660b": {"a=backlog,full", "b=orders,bills,audit,stopped"},
 		"3b8d04a4": ofVersion3,
-		"0ea65b3a": append([]string{"f=vhost.store.>,large,imports,parked"}, ofVersion3...),
+		"0ea65b3a": ofVersion4,
+		"0064380b": append([]string{"g=vhost.safe.>,app-in", "h=parts,parts-by-header,part-1,part-2"}, ofVersion4...),
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")
@@ -387,6 +444,9 @@ func lasting(t *testing.T, list []byte, known map[string]map[string]any) map[str
 			if retrying, some := x["retrying"].(float64); some {
 				x["held"], x["retrying"] = x["held"].(float64)+retrying, 0.0
 			}
+		case "vhost.safe.failing", "vhost.safe.probing": // their retries and pauses end: see requireProtection
+			x["held"], x["retrying"] = x["held"].(float64)+x["retrying"].(float64), 0.0
+			passing = append(passing, "breaker", "oldest_ready")
 		case "billing.in": // a restore ends the take of its oldest message
 			passing = append(passing, "oldest_ready")
 		case "leap", "ticks": // a running schedule and its topic

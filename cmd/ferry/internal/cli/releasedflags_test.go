@@ -15,7 +15,7 @@ import (
 func released(commit, name string) string { return filepath.Join("testdata", "released", commit, name) }
 
 // releasesWithFlags are the releases whose command line is recorded.
-var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a"}
+var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"}
 
 // hasLargeMessages reports whether a release is 0.4.0 or later. Since then the default of --message-max
 // follows the memory limit. It is the one changed default, and never lower than it was.

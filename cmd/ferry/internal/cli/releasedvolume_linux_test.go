@@ -36,37 +36,41 @@ func TestReleasedVolumeOpens(t *testing.T) {
 		"same variables": {"RABBITMQ_DEFAULT_USER=admin", "RABBITMQ_DEFAULT_PASS=" + recordedPassword, "RABBITMQ_DEFAULT_VHOST=shop", "FERRY_DEFINITIONS=definitions.json"},
 		"no variables":   nil,
 	} {
-		t.Run(name, func(t *testing.T) {
-			enterOwnNetwork(t) // a container has fixed ports
-			folder := untar(t, released("0ea65b3a", "volume.tar.gz"))
-			inContainer := func(args ...string) *exec.Cmd {
-				c := exec.CommandContext(t.Context(), itself, args...)
-				c.Dir, c.Env = folder, append(os.Environ(), variables...)
-				c.Env = append(c.Env, "FERRY_CONTAINER=true", "FERRY_DATA="+filepath.Join(folder, "volume"), "FERRY_TIMEOUT="+patience,
-					"FERRY_LISTEN=0.0.0.0:7700", "FERRY_GOSSIP=0.0.0.0:7701", "FERRY_HTTP=0.0.0.0:7702")
-				return c
-			}
-			node := &program{cmd: inContainer("container")}
-			node.cmd.Stderr = &node.err
-			require.NoError(t, node.cmd.Start())
-			defer func() {
-				_ = node.cmd.Process.Signal(syscall.SIGTERM) // the exit code says if it has ended before
-				require.Equal(t, ExitOK, node.exit(t), node.err.String())
-			}()
-			for began := time.Now(); inContainer("health").Run() != nil; time.Sleep(200 * time.Millisecond) {
-				require.Less(t, time.Since(began), time.Minute, "the node is not ready")
-			}
-
-			out, err := inContainer("queue", "show", "orders", "--vhost", "shop").CombinedOutput()
-			require.NoError(t, err, string(out))
-			conn, err := amqp.Dial("amqp://admin:" + recordedPassword + "@127.0.0.1:5672/shop")
-			require.NoError(t, err)
-			defer conn.Close()
-			order, _, err := amqptest.Channel(t, conn).Get("orders", true)
-			require.NoError(t, err)
-			require.Equal(t, "two chairs", string(order.Body))
-			_, err = amqp.Dial("amqp://guest:guest@127.0.0.1:5672/shop")
-			require.ErrorIs(t, err, amqp.ErrCredentials)
-		})
+		for _, commit := range []string{"0ea65b3a", "0064380b"} {
+			t.Run(commit+" "+name, func(t *testing.T) { openReleasedVolume(t, commit, variables) })
+		}
 	}
+}
+
+func openReleasedVolume(t *testing.T, commit string, variables []string) {
+	enterOwnNetwork(t) // a container has fixed ports
+	folder := untar(t, released(commit, "volume.tar.gz"))
+	inContainer := func(args ...string) *exec.Cmd {
+		c := exec.CommandContext(t.Context(), itself, args...)
+		c.Dir, c.Env = folder, append(os.Environ(), variables...)
+		c.Env = append(c.Env, "FERRY_CONTAINER=true", "FERRY_DATA="+filepath.Join(folder, "volume"), "FERRY_TIMEOUT="+patience,
+			"FERRY_LISTEN=0.0.0.0:7700", "FERRY_GOSSIP=0.0.0.0:7701", "FERRY_HTTP=0.0.0.0:7702")
+		return c
+	}
+	node := &program{cmd: inContainer("container")}
+	node.cmd.Stderr = &node.err
+	require.NoError(t, node.cmd.Start())
+	defer func() {
+		_ = node.cmd.Process.Signal(syscall.SIGTERM) // the exit code says if it has ended before
+		require.Equal(t, ExitOK, node.exit(t), node.err.String())
+	}()
+	for began := time.Now(); inContainer("health").Run() != nil; time.Sleep(200 * time.Millisecond) {
+		require.Less(t, time.Since(began), time.Minute, "the node is not ready")
+	}
+
+	out, err := inContainer("queue", "show", "orders", "--vhost", "shop").CombinedOutput()
+	require.NoError(t, err, string(out))
+	conn, err := amqp.Dial("amqp://admin:" + recordedPassword + "@127.0.0.1:5672/shop")
+	require.NoError(t, err)
+	defer conn.Close()
+	order, _, err := amqptest.Channel(t, conn).Get("orders", true)
+	require.NoError(t, err)
+	require.Equal(t, "two chairs", string(order.Body))
+	_, err = amqp.Dial("amqp://guest:guest@127.0.0.1:5672/shop")
+	require.ErrorIs(t, err, amqp.ErrCredentials)
 }
