@@ -4,12 +4,13 @@ CLI       := cmd/ferry/internal/cli
 VERSION   ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' $(CLI)/version.go)
 COMMIT    := $(shell git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/$(CLI).Version=$(VERSION) -X github.com/ferrymq/ferrymq/$(CLI).Commit=$(COMMIT)
-RELEASED  := 0ea65b3a
-OLD       := build/released-$(RELEASED)
-THIRD     := build/released-3b8d04a4
-SECOND    := build/released-80cf660b
-FIRST     := build/released-a5fe9ad
-RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_THIRD_RELEASE='$(abspath $(THIRD))' FERRY_SECOND_RELEASE='$(abspath $(SECOND))' FERRY_FIRST_RELEASE='$(abspath $(FIRST))'
+# The last release of each machine version, from version 1 on.
+RELEASES  := a5fe9ad 80cf660b 3b8d04a4 0ea65b3a 0064380b
+RELEASED  := $(lastword $(RELEASES))
+PROGRAMS  := $(RELEASES:%=build/released-%)
+OLD       := $(lastword $(PROGRAMS))
+FIRST     := $(firstword $(PROGRAMS))
+OLD_ENV   := FERRY_RELEASED='$(abspath $(OLD))' FERRY_RELEASES='$(subst $() ,:,$(abspath $(PROGRAMS)))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
 BENCH_OUT ?=
@@ -94,10 +95,10 @@ test-doors: ## adapters, the workers in examples, and boto3, Celery, HAProxy and
 	scripts/test-doors.sh
 
 test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
-	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -vet=off -parallel 6 -timeout 15m ./jepsen/access
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags access -count=1 -vet=off -parallel 6 -timeout 15m ./jepsen/access
 
 test-rolling: build $(OLD) ## upgrade a cluster of the last release under load, one node at a time, and go back
-	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -vet=off -timeout 15m ./jepsen -run '^TestRollingUpgrade$$/^last_release$$'
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -vet=off -timeout 15m ./jepsen -run '^TestRollingUpgrade$$/^last_release$$'
 
 test-release: ## run the README in a fresh clone, and in a fresh Debian with the package and the archive; check the Kubernetes files (root)
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
@@ -124,11 +125,11 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 test-overload: build ## eight overloads through the protocols, on nodes with 256 MiB (11 min; Linux); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 30m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
-test-upgrade: build $(OLD) $(THIRD) $(SECOND) $(FIRST) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
-	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
-	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
-	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
-	for old in '$(abspath $(THIRD))' '$(abspath $(SECOND))'; do \
+test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
+	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$'
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
+	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
+	for old in $(abspath $(filter-out $(FIRST) $(OLD),$(PROGRAMS))); do \
 		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED="$$old" go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
 	done
 

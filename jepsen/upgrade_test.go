@@ -5,7 +5,6 @@ package jepsen
 import (
 	"fmt"
 	"maps"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 const upgradeMax = 8 * time.Minute
@@ -59,33 +59,43 @@ type rollout struct {
 	*traffic
 	fleet   *fleet
 	servers map[string]string // server ID of each node; a rebuilt node gets a new one
+
+	breakers *openBreakers // nil unless the release is the last one
 }
 
-// replaceAll replaces the program of one node after the other, and makes each node
-// leader afterwards.
+// replaceAll replaces the program of one node after the other.
 func (u *rollout) replaceAll(e edition) {
 	u.t.Helper()
 	for _, n := range u.cluster.Nodes() {
-		u.awaitConfirmed(200)
-		healed := u.hurt("replaced", n, u.leader() == n)
-		require.NoError(u.t, n.Stop(u.ctx))
-		u.fleet.set(n.Name, e)
-		u.restart(n)
-		u.await(func() bool {
-			if u.leader() == n {
-				return true
-			}
-			if err := u.admin.TransferLeader(u.ctx, n.Name); err != nil {
-				u.t.Logf("leadership to %s: %v", n.Name, err)
-			}
-			return false
-		}, "leadership of "+n.Name)
-		u.awaitFresh()
-		healed()
-		require.Equal(u.t, u.servers, u.serverIDs(), "a replica was rebuilt")
-		for _, other := range u.cluster.Nodes() {
-			require.True(u.t, other.Running(), "%s ended: %s", other.Name, other.Tail())
+		u.replace(n, e)
+	}
+}
+
+// replace replaces the program of a node, and makes the node leader afterwards.
+func (u *rollout) replace(n *nodes.Node, e edition) {
+	u.t.Helper()
+	u.awaitConfirmed(200)
+	healed := u.hurt("replaced", n, u.leader() == n)
+	require.NoError(u.t, n.Stop(u.ctx))
+	u.fleet.set(n.Name, e)
+	u.restart(n)
+	u.await(func() bool {
+		if u.leader() == n {
+			return true
 		}
+		if err := u.admin.TransferLeader(u.ctx, n.Name); err != nil {
+			u.t.Logf("leadership to %s: %v", n.Name, err)
+		}
+		return false
+	}, "leadership of "+n.Name)
+	u.awaitFresh()
+	healed()
+	require.Equal(u.t, u.servers, u.serverIDs(), "a replica was rebuilt")
+	for _, other := range u.cluster.Nodes() {
+		require.True(u.t, other.Running(), "%s ended: %s", other.Name, other.Tail())
+	}
+	if u.breakers != nil {
+		u.breakers.requireWaiting()
 	}
 }
 
@@ -109,30 +119,44 @@ func (u *rollout) awaitGroup(what string, met func(client.GroupInfo) bool) {
 // Under load, a cluster of a release is upgraded, downgraded while its machine version is
 // held, and upgraded again. No message is lost, no node fails, and no replica is rebuilt.
 // After the version is raised, the cluster refuses a node of the release.
+// Open circuit breakers of the last release keep their messages, and deliver them afterwards.
 func TestRollingUpgrade(t *testing.T) {
-	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, "FERRY_RELEASED", 4) })
-	t.Run("third release", func(t *testing.T) { rollingUpgrade(t, "FERRY_THIRD_RELEASE", 3) })
-	t.Run("second release", func(t *testing.T) { rollingUpgrade(t, "FERRY_SECOND_RELEASE", 2) })
-	t.Run("first release", func(t *testing.T) { rollingUpgrade(t, "FERRY_FIRST_RELEASE", 1) })
+	last := nodestest.LastReleasedVersion(t)
+	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, last) })
+	for version := last - 1; version >= 1; version-- {
+		t.Run(fmt.Sprint("version ", version), func(t *testing.T) { rollingUpgrade(t, version) })
+	}
 }
 
-func rollingUpgrade(t *testing.T, variable string, version int) {
-	f := &fleet{released: os.Getenv(variable), version: version, runs: map[string]edition{}}
-	require.NotEmpty(t, f.released, "%s does not name the program of a release; use make test-upgrade", variable)
+func rollingUpgrade(t *testing.T, version int) {
+	f := &fleet{released: nodestest.Release(t, version), version: version, runs: map[string]edition{}}
 	s := startFor(t, nodes.Options{Start: f.start}, upgradeMax)
 	u := &rollout{traffic: s.traffic(300), fleet: f}
 	u.servers = maps.Clone(u.serverIDs())
 	u.awaitGroup("the machine version of the release", func(g client.GroupInfo) bool { return g.MachineVersion == version })
+	if version == nodestest.LastReleasedVersion(t) {
+		u.breakers = s.openBreakers()
+	}
 
 	u.replaceAll(thisHeld)
 	u.awaitGroup("why the version is held", func(g client.GroupInfo) bool {
 		return g.MachineVersion == version && strings.Contains(g.VersionNote, fmt.Sprint("was started with --machine-version ", version))
 	})
 	u.replaceAll(theRelease)
-	u.replaceAll(thisBuild)
+	all := u.cluster.Nodes()
+	for i, n := range all {
+		if u.breakers != nil && i == len(all)-1 {
+			u.breakers.failUntilOpen() // it is half open by now, and must be open when the version rises
+		}
+		u.replace(n, thisBuild)
+	}
 	u.awaitGroup("the newest machine version", func(g client.GroupInfo) bool {
 		return g.MachineVersion == int(command.VersionCurrent) && g.VersionNote == ""
 	})
+	if u.breakers != nil {
+		u.breakers.requireWaiting()
+		u.breakers.finish()
+	}
 
 	late := u.follower()
 	healed := u.hurt("replaced", late, false)

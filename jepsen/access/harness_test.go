@@ -40,7 +40,7 @@ func thisBuild(t *testing.T) string     { return program(t, "FERRY_BINARY") }
 func releasedBuild(t *testing.T) string { return program(t, "FERRY_RELEASED") }
 
 // firstRelease returns a program that has neither TLS nor users.
-func firstRelease(t *testing.T) string { return program(t, "FERRY_FIRST_RELEASE") }
+func firstRelease(t *testing.T) string { return nodestest.Release(t, 1) }
 
 func program(t *testing.T, variable string) string {
 	t.Helper()

@@ -50,11 +50,7 @@ var largeText = sync.OnceValue(func() []byte {
 func largeBody(n int) []byte { return largeText()[n : n+largeBytes] }
 
 // releasedProgram returns the program of 0.3.0, the last release without large messages.
-func releasedProgram(t *testing.T) string {
-	path := os.Getenv("FERRY_THIRD_RELEASE")
-	require.NotEmpty(t, path, "FERRY_THIRD_RELEASE is not set: use make test-upgrade")
-	return path
-}
+func releasedProgram(t *testing.T) string { return nodestest.Release(t, 3) }
 
 // persist runs a client until it succeeds, with a new connection after each error. The clients of nine
 // consecutive numbers use each protocol at each node. A client whose node is down goes to the next one.

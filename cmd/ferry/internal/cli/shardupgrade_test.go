@@ -5,7 +5,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -17,35 +16,29 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
-// The variables that name the programs of releases.
-const (
-	lastRelease            = "FERRY_RELEASED"
-	releaseWithoutPolicies = "FERRY_THIRD_RELEASE"
-	releaseWithoutShards   = "FERRY_SECOND_RELEASE"
-)
+// versionWithoutShards is the machine version of 0.2.0, the last release without shards.
+const versionWithoutShards = 2
 
-func releasedProgram(t *testing.T, variable string) string {
-	path := os.Getenv(variable)
-	require.NotEmpty(t, path, "%s is not set: use make test-upgrade", variable)
-	return path
+// withReleases runs a test with the program of each release, from the one with a machine version on.
+func withReleases(t *testing.T, from int, test func(t *testing.T, program string, version machine.Version)) {
+	for version := nodestest.LastReleasedVersion(t); version >= from; version-- {
+		t.Run(fmt.Sprint("version ", version), func(t *testing.T) { test(t, nodestest.Release(t, version), machine.Version(version)) })
+	}
 }
 
-// withOldClients runs a test with the program of each of those releases.
+// withOldClients runs a test with the program of each release but the first.
 func withOldClients(t *testing.T, test func(t *testing.T, program string)) {
-	for _, variable := range []string{lastRelease, releaseWithoutPolicies, releaseWithoutShards} {
-		t.Run(variable, func(t *testing.T) { test(t, releasedProgram(t, variable)) })
-	}
+	withReleases(t, versionWithoutShards, func(t *testing.T, program string, _ machine.Version) { test(t, program) })
 }
 
 // A cluster of a release with shards goes to this build, back, and forth again under load. Its
 // features work under old and new leaders, no replica is rebuilt, and every shard gets the newest version.
 func TestShardsOfReleasesAreUpgraded(t *testing.T) {
 	t.Parallel()
-	for variable, version := range map[string]machine.Version{lastRelease: 4, releaseWithoutPolicies: 3} {
-		t.Run(variable, func(t *testing.T) { upgradeShards(t, releasedProgram(t, variable), version) })
-	}
+	withReleases(t, int(machine.VersionShards), upgradeShards)
 }
 
 func upgradeShards(t *testing.T, old string, version machine.Version) {
@@ -113,7 +106,7 @@ func upgradeShards(t *testing.T, old string, version machine.Version) {
 // back stays open until then.
 func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 	t.Parallel()
-	old := releasedProgram(t, releaseWithoutShards)
+	old := nodestest.Release(t, versionWithoutShards)
 	r := startShardRig(t, 3, nodes.Options{Binary: old})
 	all, held := r.Nodes(), []string{"--machine-version", "2"}
 	r.ok("queue create orders")
@@ -156,7 +149,7 @@ func TestShardsServeOldClients(t *testing.T) {
 	r, _, _ := startTwoShards(t)
 	credentials := r.addUser("legacy", "--publish > --consume > --manage > --look >")
 	old := func(n *nodes.Node, line string) (string, int) {
-		c := exec.CommandContext(r.step(), releasedProgram(t, releaseWithoutShards), strings.Fields(line)...)
+		c := exec.CommandContext(r.step(), nodestest.Release(t, versionWithoutShards), strings.Fields(line)...)
 		c.Env = []string{"FERRY_URL=" + n.URL(), "FERRY_CREDENTIALS=" + credentials, "FERRY_TIMEOUT=" + patience}
 		out, _ := c.CombinedOutput() // the exit code says how it ended
 		return string(out), c.ProcessState.ExitCode()
@@ -188,7 +181,7 @@ func TestShardsAndBackupsOfOldClients(t *testing.T) {
 	r := startShardRig(t, 3, nodes.Options{})
 	file := filepath.Join(t.TempDir(), "backup")
 	old := func(line string) (string, int) {
-		c := exec.CommandContext(r.step(), releasedProgram(t, releaseWithoutShards), strings.Fields(line)...)
+		c := exec.CommandContext(r.step(), nodestest.Release(t, versionWithoutShards), strings.Fields(line)...)
 		c.Env = []string{"FERRY_URL=" + r.URL(0), "FERRY_TIMEOUT=" + patience}
 		out, _ := c.CombinedOutput() // the exit code says how it ended
 		return string(out), c.ProcessState.ExitCode()
