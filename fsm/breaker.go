@@ -25,13 +25,10 @@ import (
 // The state is open during a pause, and half open while a probe waits for a message or a consumer.
 // breaker_old.go has the rules of machine versions 1 to 5.
 
-// These limits decide outcomes, so a change needs a new machine version. Package api has the pauses.
+// These limits decide outcomes, so a change needs a new machine version. Package api has those that clients need.
 const (
 	breakerDownstream = 5    // downstream failures in a row that open it
 	probesMax         = 1024 // in a round
-
-	countEveryMillis        = 300_000 // rule 4
-	countOrderedEveryMillis = 60_000
 
 	passingFailures   = 5 // rule 6
 	spareMillis       = 60_000
@@ -190,9 +187,9 @@ func (s *state) recordFailure(q *queue, c *consumer, l *lease, e *ending) (count
 	if b.isClosed() && !c.breaker.isClosed() {
 		deciding = c.breaker
 	}
-	every := int64(countEveryMillis)
+	every := int64(api.BreakerCountMillis)
 	if q.settings.Exclusive || q.isGroup(l.subqueue) {
-		every = countOrderedEveryMillis
+		every = api.BreakerOrderedCountMillis
 	}
 	counts = deciding.isClosed() || (!e.downstream && now-deciding.countedAt >= every)
 	if counts {

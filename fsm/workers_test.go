@@ -6,6 +6,8 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,6 +54,10 @@ var workerFaults = []struct {
 		situation{groups: 20, every: second, duration: hour + 5*minute, outage: hour}},
 	{"20 groups, all heads poison", cost{520, 200, 0}, cost{10000, 1100, 0},
 		situation{groups: 20, every: onlyBacklog, backlog: 400, poisoned: 20, tail: 6 * hour}},
+	{"single active, outage of an hour", cost{3700, 100, 10}, cost{3900, 200, 7},
+		situation{singleActive: true, workers: 1, every: second, duration: hour + 5*minute, outage: hour}},
+	{"single active, two poison", cost{1000, 20, 0}, cost{1500, 80, 0},
+		situation{singleActive: true, workers: 1, every: onlyBacklog, backlog: 100, poisoned: 2, tail: 2 * hour}},
 	{"backlog of 100, outage of an hour", cost{0, 1000, 100}, cost{3650, 400, 0}, situation{every: onlyBacklog, backlog: 100, outage: hour}},
 	{"90% fail for ten minutes", cost{520, 17000, 300}, cost{800, 17000, 30},
 		situation{outage: 10 * minute, failing: 0.9, duration: 700 * second}},
@@ -80,7 +86,21 @@ func simulate(t *testing.T, x situation, breaker bool, seed uint64) *workerSim {
 	return w
 }
 
-func TestFaultsOfWorkersCostHealthyMessagesLittle(t *testing.T) { checkWorkerFaults(t, 1) }
+func TestFaultsOfWorkersCostHealthyMessagesLittle(t *testing.T) { checkWorkerFaults(t, guideSeed) }
+
+const guideSeed = 1
+
+func guideLine(name string, without, with cost) string {
+	return fmt.Sprintf("| %s | %d → %d | %d → %d | %d s → %d s |", name, without.wasted, with.wasted, without.dead, with.dead, without.delay, with.delay)
+}
+
+func isInGuide(t *testing.T, text string) bool {
+	page, err := os.ReadFile("../docs/guides/retries.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Contains(string(page), text)
+}
 
 func TestFaultsOfWorkersWithMoreSeeds(t *testing.T) {
 	if testing.Short() {
@@ -96,6 +116,9 @@ func checkWorkerFaults(t *testing.T, seeds ...uint64) {
 			for _, seed := range seeds {
 				without, with := simulate(t, row.situation, false, seed).cost(), simulate(t, row.situation, true, seed).cost()
 				t.Logf("seed %d, p99 delay in seconds/failed deliveries/healthy dead letters: %v without the breaker, %v with it", seed, without, with)
+				if line := guideLine(row.name, without, with); seed == guideSeed && isInGuide(t, "| "+row.name+" |") && !isInGuide(t, line) {
+					t.Errorf("the guide to retries must have the line\n%s", line)
+				}
 				if !without.within(row.without) || !with.within(row.with) {
 					t.Errorf("the bounds are %v without the breaker, and %v with it", row.without, row.with)
 				}

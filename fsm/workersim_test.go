@@ -128,6 +128,7 @@ func newWorkerSim(t testing.TB, x situation, v command.Version, breaker bool, se
 	if x.urgent {
 		create.Settings.StarvationGuard = api.StarvationGuardOff
 	}
+	create.Options.Rules.WaitForRetry = x.singleActive && v.WaitsForRetries()
 	w.publisher.do(&command.SetVersion{Version: v})
 	w.publisher.ok(create)
 	for n := range x.workers {

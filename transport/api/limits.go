@@ -80,11 +80,13 @@ const (
 	MaxDedupMillis         = 7 * 86_400_000
 	MaxTenantWeight        = 1000
 
-	BreakerFailures      = 10      // without an ack, which open a circuit breaker
-	MinProbePauseMillis  = 10      // until an open circuit breaker lets the first message through; see NextProbePause
-	BreakerOpenMillis    = 10_000  // the longest pause; before machine version 6 the first
-	RejectPauseMillis    = 60_000  // the longest pause after a reject
-	MaxBreakerOpenMillis = 300_000 // the longest pause before machine version 6
+	BreakerFailures           = 10      // without an ack, which open a circuit breaker
+	MinProbePauseMillis       = 10      // until an open circuit breaker lets the first message through; see NextProbePause
+	BreakerOpenMillis         = 10_000  // the longest pause; before machine version 6 the first
+	RejectPauseMillis         = 60_000  // the longest pause after a reject
+	BreakerCountMillis        = 300_000 // time between two failures that count against messages while it is open
+	BreakerOrderedCountMillis = 60_000  // the same in a message group or an exclusive queue
+	MaxBreakerOpenMillis      = 300_000 // the longest pause before machine version 6
 
 	DefaultIdleExpiryMillis = 3_600_000
 	MinIdleExpiryMillis     = 1_000
