@@ -34,7 +34,7 @@ func (s *Setup) outage() time.Duration {
 	away := s.Needs.complete().DownstreamAway
 	switch {
 	case away > 0 && s.Settings.Breaker:
-		away += min(away, api.MaxBreakerOpenMillis*time.Millisecond)
+		away += min(away, api.BreakerOpenMillis*time.Millisecond)
 	case away > 0:
 		away += min(away, retryDelay(s.Settings.Retry, failureLimit(s.Settings)))
 	}

@@ -134,7 +134,13 @@ func TestRetries(t *testing.T) {
 	short := client.RetryPolicy{Kind: client.RetryFixed, Base: time.Millisecond}
 	limit := surviving(short, time.Hour)
 	require.GreaterOrEqual(t, survives(client.QueueSettings{Retry: short, FailureLimit: limit}), time.Hour)
-	require.Equal(t, 10, breakerFailures(30*time.Minute))
+	for _, c := range []struct {
+		rate         float64
+		groups, want int
+	}{{200, 0, 3}, {0.5, 0, 6}, {1.0 / 60, 0, 10}, {200, 5, 12}, {200, 1, 10}} {
+		n := Needs{Rate: c.rate, Groups: c.groups, DownstreamAway: 30 * time.Minute}
+		require.Equal(t, c.want, breakerFailures(client.QueueSettings{}, &n), "%+v", c)
+	}
 }
 
 // TestWarnings checks that each setting that does not fit has its warning, and no other.
@@ -151,9 +157,12 @@ func TestWarnings(t *testing.T) {
 		{"a large group", func(n *Needs) { n.Groups, n.Hottest = 100, 0.3 }, nil, []string{WarnGroup}},
 		{"one order", func(n *Needs) { n.Order = OrderAll }, nil, []string{WarnGrows, WarnGroup}},
 		{"few failures", nil, func(s *Setup) { s.Settings.FailureLimit, s.Settings.Breaker = 14, false }, []string{WarnDead, WarnStorm}},
-		{"few failures with a breaker", nil, func(s *Setup) { s.Settings.FailureLimit = 10 }, []string{WarnDead}},
+		{"few failures with a breaker", nil, func(s *Setup) { s.Settings.FailureLimit = 10 }, nil},
+		{"few failures with a breaker and a lone message", func(n *Needs) { n.Rate, n.Peak = 0.002, Peak{} },
+			func(s *Setup) { s.Settings.FailureLimit = 10 }, []string{WarnDead}},
+		{"some attempts fail", func(n *Needs) { n.Failures = 0.3 }, nil, nil},
 		{"no breaker", nil, func(s *Setup) { s.Settings.Breaker = false }, []string{WarnStorm}},
-		{"a nervous breaker", func(n *Needs) { n.Failures = 0.2 }, func(s *Setup) { s.Settings.Breaker = true }, []string{WarnBreaker}},
+		{"a nervous breaker", func(n *Needs) { n.Failures = 0.8 }, func(s *Setup) { s.Settings.Breaker = true }, []string{WarnBreaker}},
 		{"a short time to live", func(n *Needs) { n.TTL = time.Minute }, nil, []string{WarnTTL}},
 		{"a short lease", nil, func(s *Setup) { s.Settings.Lease = 300 * time.Millisecond }, []string{WarnLease}},
 		{"a low limit", nil, func(s *Setup) { s.Settings.MaxMessages = 1000 }, []string{WarnLimit}},

@@ -41,7 +41,7 @@ const (
 	WarnDrain      = "drain"      // the backlog takes longer than wanted
 	WarnDead       = "dead"       // an outage dead-letters messages
 	WarnStorm      = "storm"      // the handlers call a service without a pause while it is away
-	WarnBreaker    = "breaker"    // the circuit breaker opens without an outage
+	WarnBreaker    = "breaker"    // the circuit breaker holds up messages without an outage
 	WarnTTL        = "ttl"        // messages expire in an outage
 	WarnLease      = "lease"      // handlers take longer than the lease
 	WarnLimit      = "limit"      // the queue is full before an outage ends
@@ -253,15 +253,15 @@ func (s *Setup) warnOutage(warn warnFunc, n *Needs) {
 	}
 	warn(dies && !set.Breaker, WarnDead, "%d failures can take only %s: when a service is away for %s, about %s messages are dead-lettered. Use --failure-limit %s",
 		limit, About(survives(*set)), durationText(away), Number(n.published(away-survives(*set))), enough)
-	warn(dies && set.Breaker && breakerFailures(away) >= limit, WarnDead, "%d failures can take only %s: when a service is away for %s, the messages that the circuit breaker lets through can be dead-lettered. Use --failure-limit %s",
+	warn(dies && set.Breaker && breakerFailures(*set, n) >= limit, WarnDead, "%d failures can take only %s: when a service is away for %s, the messages that the circuit breaker lets through can be dead-lettered. Use --failure-limit %s",
 		limit, About(survives(*set)), durationText(away), enough)
 	remedy := "--breaker stops that"
 	if n.Failures > breakerShare {
-		remedy = "A circuit breaker would also open without an outage, because " + percent(n.Failures) + " of the attempts fail"
+		remedy = "A circuit breaker would also hold up messages without an outage, because " + percent(n.Failures) + " of the attempts fail"
 	}
 	warn(!set.Breaker, WarnStorm, "while a service is away, the handlers go on calling it, up to %s times a second. %s",
 		Number(float64(s.handlers())/n.Handler.Seconds()), remedy)
-	warn(set.Breaker && n.Failures > breakerShare, WarnBreaker, "%s of the attempts fail, so the circuit breaker also opens without an outage", percent(n.Failures))
+	warn(set.Breaker && n.Failures > breakerShare, WarnBreaker, "%s of the attempts fail, so the circuit breaker also holds up messages without an outage", percent(n.Failures))
 }
 
 func overflowText(o client.Overflow) string {

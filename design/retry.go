@@ -87,13 +87,29 @@ func shortestDelay(p client.RetryPolicy, failures int) time.Duration {
 	return longest - longest/api.RetrySpread
 }
 
-// breakerFailures returns how many failures a message has at most in an outage with a circuit
-// breaker: one that opens it, and one each time that it lets a message through.
-func breakerFailures(outage time.Duration) int {
-	n, open := 1, api.BreakerOpenMillis*time.Millisecond
-	for at := open; at < outage; at += open {
-		n++
-		open = min(2*open, api.MaxBreakerOpenMillis*time.Millisecond)
+// breakerFailures returns how many failures the first message of an outage has at most with a circuit breaker.
+// The breaker opens at ten failures of at least two messages. Then one failure counts every few minutes, and
+// is shared among the messages that can be probes.
+func breakerFailures(s client.QueueSettings, n *Needs) int {
+	messages := func(after time.Duration) float64 {
+		all := 1 + n.Rate*after.Seconds()
+		if n.Groups > 0 {
+			return min(all, float64(n.Groups))
+		}
+		return all
 	}
-	return n
+	failures, at := 1, time.Duration(0)
+	for failures < min(failureLimit(s), retrySteps) && at < n.DownstreamAway {
+		if others := messages(at) - 1; others >= 1 && float64(failures)+others >= api.BreakerFailures {
+			break
+		}
+		at += shortestDelay(s.Retry, failures)
+		failures++
+	}
+	every := api.BreakerCountMillis * time.Millisecond
+	if n.Groups > 0 {
+		every = api.BreakerOrderedCountMillis * time.Millisecond
+	}
+	counted := float64(max(0, n.DownstreamAway-at) / every)
+	return failures + int(math.Ceil(counted/messages(n.DownstreamAway)))
 }

@@ -55,8 +55,8 @@ const (
 	bytesMin      = 16 << 20           // room for several messages of 1 MiB
 	deadFor       = 3 * 24 * time.Hour // until an operator handles dead letters: a long weekend
 	dedupMargin   = 1.1
-	leaseFactor   = 5    // of the lease, beyond the time of the slowest handlers
-	breakerShare  = 0.05 // of failures; with more, a breaker would also open without an outage
+	leaseFactor   = 5   // of the lease, beyond the time of the slowest handlers
+	breakerShare  = 0.6 // of failures; with more, a breaker cannot tell them from an outage
 )
 
 // Choose returns the settings and the number of handlers that a queue needs.
