@@ -77,7 +77,11 @@ func decodeQueueDelete(in *intake, payload []byte) (command.Command, error) {
 	if err == nil && (m.OnlyReady || m.Force) {
 		err = in.require(command.VersionDoors, "a forced delete, or one that counts only ready messages,")
 	}
-	return &command.QueueDelete{OpHeader: head, Queue: m.Queue, IfEmpty: m.IfEmpty, IfUnused: m.IfUnused, OnlyReady: m.OnlyReady, Force: m.Force}, err
+	if err == nil && m.IfNoneWaiting {
+		err = in.require(command.VersionNoneWaiting, "a delete that refuses for waiting messages")
+	}
+	return &command.QueueDelete{OpHeader: head, Queue: m.Queue, IfEmpty: m.IfEmpty, IfUnused: m.IfUnused, OnlyReady: m.OnlyReady, Force: m.Force,
+		IfNoneWaiting: m.IfNoneWaiting}, err
 }
 
 func decodeQueuePurge(in *intake, payload []byte) (command.Command, error) {

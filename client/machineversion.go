@@ -35,6 +35,9 @@ const versionSenderIDs = 5
 // versionHash is the first machine version with ExchangeConsistentHash.
 const versionHash = 5
 
+// versionNoneWaiting is the first machine version with IfNoneWaiting.
+const versionNoneWaiting = 6
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

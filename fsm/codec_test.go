@@ -35,7 +35,7 @@ func everyCommand() []command.Command {
 		&command.SetCredit{OpHeader: h, Consumer: 8, CreditMessages: 9, CreditBytes: 10},
 		&command.Credit{Session: h.Session, Connection: 4, Epoch: 14, Consumer: 15, Through: 16},
 		&command.QueueCreate{OpHeader: h, Escapes: "cap", Queue: "q", Settings: set, IfMissing: true}, &command.QueueUpdate{OpHeader: h, Queue: long, Settings: set},
-		&command.QueueDelete{OpHeader: h, Queue: "q", IfEmpty: true, IfUnused: true, OnlyReady: true, Force: true},
+		&command.QueueDelete{OpHeader: h, Queue: "q", IfEmpty: true, IfUnused: true, OnlyReady: true, Force: true, IfNoneWaiting: true},
 		&command.QueuePurge{OpHeader: h, Queue: "q", Taken: true, DedupIDs: true}, &command.QueuePause{OpHeader: h, Queue: "q", Paused: true},
 		&command.SetVersion{Version: 1}, &command.Checkpoint{},
 		&command.Commit{OpHeader: h, Settles: []api.SettleItem{{Incarnation: 1, Place: 2, Token: 3, Action: api.ActionAck}},

@@ -225,7 +225,7 @@ func (l *scriptLine) operation() command.Command {
 		return &command.QueueUpdate{OpHeader: h, Queue: l.word(2), Settings: l.settings()}
 	case "delete":
 		return &command.QueueDelete{OpHeader: h, Queue: l.word(2), IfEmpty: l.flag("if-empty"), IfUnused: l.flag("if-unused"),
-			OnlyReady: l.flag("only-ready"), Force: l.flag("force")}
+			OnlyReady: l.flag("only-ready"), Force: l.flag("force"), IfNoneWaiting: l.flag("if-none-waiting")}
 	case "touch":
 		return &command.QueueTouch{OpHeader: h, Queue: l.word(2)}
 	case "purge":

@@ -457,5 +457,5 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
 	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
 	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange",
-	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached", api.CauseIDTaken: "id_taken",
+	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached", api.CauseIDTaken: "id_taken", api.CauseWaiting: "waiting",
 	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

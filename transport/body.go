@@ -189,6 +189,10 @@ type QueueDelete struct {
 
 	OnlyReady bool // the conditions and the result count only ready messages, and consumers that are not cancelled
 	Force     bool // also if another session owns it; needs the right admin
+
+	// From machine version 6 on:
+
+	IfNoneWaiting bool // only if each of its messages is ready or leased, and it has no dead letters
 }
 
 type QueuePurge struct {

@@ -44,6 +44,12 @@ func (x *QueueUpdate) fields(f *codec) {
 	f.settings(&x.Settings)
 }
 
+// VersionNoneWaiting is the first version with QueueDelete.IfNoneWaiting.
+const VersionNoneWaiting Version = 6
+
+// DeletesIfNoneWaiting reports whether a delete can have the condition QueueDelete.IfNoneWaiting.
+func (v Version) DeletesIfNoneWaiting() bool { return v >= VersionNoneWaiting }
+
 // QueueDelete deletes a queue and its dead-letter queue.
 type QueueDelete struct {
 	OpHeader
@@ -55,6 +61,10 @@ type QueueDelete struct {
 
 	OnlyReady bool // the conditions and the result count only ready messages, and consumers that are not cancelled
 	Force     bool // also if another session owns it
+
+	// From machine version 6 on, and only written if it is set:
+
+	IfNoneWaiting bool // only if each of its messages is ready or leased, and it has no dead letters
 }
 
 func (*QueueDelete) Kind() Kind { return KindQueueDelete }
@@ -63,9 +73,12 @@ func (x *QueueDelete) fields(f *codec) {
 	f.text(&x.Queue)
 	f.bool(&x.IfEmpty)
 	f.bool(&x.IfUnused)
-	if x.OnlyReady || x.Force || f.reads && f.in.Left() > 0 {
+	if x.OnlyReady || x.Force || x.IfNoneWaiting || (f.reads && f.in.Left() > 0) {
 		f.bool(&x.OnlyReady)
 		f.bool(&x.Force)
+	}
+	if x.IfNoneWaiting || (f.reads && f.in.Left() > 0) {
+		f.bool(&x.IfNoneWaiting)
 	}
 }
 

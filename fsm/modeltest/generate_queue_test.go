@@ -121,6 +121,9 @@ func (g *generator) remove(t *rapid.T) Command {
 	if g.m.version >= 3 {
 		x.OnlyReady, x.Force = percent(t, "only ready") < 30, percent(t, "force") < 30
 	}
+	if g.m.version >= 6 {
+		x.IfNoneWaiting = percent(t, "if none waiting") < 50
+	}
 	return Command{Command: x}
 }
 

@@ -148,9 +148,12 @@ func (m *Model) delete(x *command.QueueDelete) Outcome {
 	if q == nil {
 		return answer(code)
 	}
+	waiting := uint64(len(q.messages)+len(q.dlq.messages)) - q.count(ready) - q.count(leased)
 	switch {
 	case m.locked(q, x.Session) && !x.Force:
 		return q.lock()
+	case x.IfNoneWaiting && waiting > 0:
+		return Outcome{Code: api.CodeInUse, Cause: api.CauseWaiting, Value: waiting}
 	case x.OnlyReady:
 		return m.deleteByReady(q, x)
 	}

@@ -94,5 +94,5 @@ func deleteExchange(c *call) error {
 	if strings.HasPrefix(x.Name, declaration.ReservedPrefix) {
 		return door.Invalid("deletion of system %s not allowed", x)
 	}
-	return c.done(false, c.conn.DeleteExchange(c.Context(), x.Native, c.conditions()...))
+	return c.done(false, c.conn.DeleteExchange(c.Context(), x.Native, c.ifUnused()...))
 }

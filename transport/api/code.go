@@ -91,6 +91,8 @@ const (
 	CauseIDTaken Cause = 36 // conflict: the queue has unique jobs, and another message in it has the deduplication ID
 
 	CauseTooLarge Cause = 37 // lease_lost: the client cannot read large messages, so this one was not delivered
+
+	CauseWaiting Cause = 38 // in_use: the queue has dead letters, or messages that are neither ready nor leased
 )
 
 // CodeNames maps each code to its name.
@@ -123,7 +125,7 @@ var CauseNames = map[Cause]string{
 	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
-	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken", CauseTooLarge: "too_large",
+	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken", CauseTooLarge: "too_large", CauseWaiting: "waiting",
 }
 
 // String returns the name of the code, as in the documentation.

@@ -123,7 +123,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.QueueDelete:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.IfEmpty, c.IfUnused = x.Queue, x.IfEmpty, x.IfUnused
-		c.OnlyReady, c.Force = x.OnlyReady, x.Force
+		c.OnlyReady, c.Force, c.IfNoneWaiting = x.OnlyReady, x.Force, x.IfNoneWaiting
 	case *command.QueuePurge:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.WithTaken, c.WithDedupIDs = x.Queue, x.Taken, x.DedupIDs

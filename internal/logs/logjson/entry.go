@@ -72,6 +72,7 @@ type Command struct {
 	Durability     api.Durability     `json:"durability,omitempty"` // as well
 	IfEmpty        bool               `json:"if_empty,omitempty"`
 	IfUnused       bool               `json:"if_unused,omitempty"`
+	IfNoneWaiting  bool               `json:"if_none_waiting,omitempty"`
 	Paused         bool               `json:"paused,omitempty"`
 	Action         string             `json:"action,omitempty"`    // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
 	To             string             `json:"to,omitempty"`        // amend
