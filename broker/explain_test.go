@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -276,5 +277,59 @@ func TestOnlyALeaderSaysThatNodesNeedAnUpgrade(t *testing.T) {
 		require.ErrorContains(t, p.a.shards.main.require(command.VersionCurrent+1, "this"), ": upgrade all nodes")
 		require.ErrorContains(t, p.b.shards.main.require(command.VersionCurrent+1, "this"), "node b is still catching up")
 		require.ErrorContains(t, errNoDrops(), "still catching up", "any replica may answer")
+	})
+}
+
+// TestExplainBreakers: the explanation says when the next probe is due. For the breaker of a consumer it
+// names the client, which is at another node, and the list of consumers has that breaker.
+func TestExplainBreakers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		p.g.raise(command.VersionCurrent)
+		near, broken := attached(t, p.a, 1), attached(t, p.b, 2)
+		near.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: near.header(), Queue: "q", Settings: api.QueueSettings{Breaker: true}})
+		broken.consume("q", 7)
+		near.wantCode(near.publish("q", "1", "2", "3", "4", "5"), api.CodeOK)
+		var held []transport.Delivery
+		for range 5 {
+			held = append(held, broken.delivery())
+		}
+		fail := func(ds ...transport.Delivery) {
+			items := settlesOf(api.ActionNack, ds...)
+			for i := range items {
+				items[i].Reason, items[i].DelayMs, items[i].Error = api.ReasonDownstream, 60_000, "no route"
+			}
+			broken.ok(transport.OpSettle, transport.Settle{OpHeader: broken.header(), Items: items})
+		}
+		reason := func(kind string) transport.ExplainReason {
+			t.Helper()
+			kinds, reply := near.explained("q")
+			require.Contains(t, kinds, kind)
+			return reply.Reasons[slices.Index(kinds, kind)]
+		}
+		const why = " in 1s: 5 of the last 5 attempts failed, 5 in a row because of another service; last error: no route"
+		fail(held...)
+		require.Equal(t, "the circuit breaker is open, and sends the next probe"+why, reason(api.ExplainBreakerOpen).Text)
+
+		// Another consumer acks between the failures, so only the breaker of the broken one opens.
+		near.ok(transport.OpQueueBreaker, transport.QueueBreaker{OpHeader: near.header(), Queue: "q", Action: api.BreakerClose})
+		near.consume("q", 1)
+		for range 5 {
+			near.wantCode(near.publish("q", "a", "b"), api.CodeOK)
+			d := broken.delivery()
+			near.wantCode(near.settle(api.ActionAck, near.delivery()), api.CodeOK)
+			fail(d)
+		}
+		var list transport.ConsumerList
+		near.ask(transport.Query{Kind: transport.QueryConsumers, Name: "q"}, &list)
+		c := list.Consumers[0]
+		require.Equal(t, api.BreakerIsOpen, c.Breaker.State)
+		require.Zero(t, list.Consumers[1].Breaker)
+		require.NotEmpty(t, c.Addr)
+		r := reason(api.ExplainConsumerBreaker)
+		require.Equal(t, "the circuit breaker is open for 1 of 2 connected consumers, and sends the next probe to "+
+			cmp.Or(c.Name, "the client")+" at "+c.Addr+why, r.Text)
+		require.Equal(t, fmt.Sprintf("%x/7", sessionID(2)), r.Name)
+		require.Equal(t, c.Breaker.UntilMs, r.AtMs)
 	})
 }

@@ -363,7 +363,7 @@ func (c *Conn) OpenBreaker(ctx context.Context, queue string) error {
 	return c.setBreaker(ctx, "open breaker", queue, api.BreakerOpen)
 }
 
-// CloseBreaker closes the circuit breaker of a queue and clears the failures that it
+// CloseBreaker closes the circuit breakers of a queue and its consumers, and clears the failures that each
 // counted.
 func (c *Conn) CloseBreaker(ctx context.Context, queue string) error {
 	return c.setBreaker(ctx, "close breaker", queue, api.BreakerClose)

@@ -63,6 +63,10 @@ type ConsumerInfo struct {
 
 	Group uint32 // of the shard of its queue
 	Taker Taker  // of a take that holds messages. It has no session and no connection, and its Name has this in words
+
+	// Breaker is the consumer's own circuit breaker, in a queue that has one. While it is open or half-open, the
+	// consumer gets only probes. Its State is BreakerOff if the consumer has not failed since its last ack.
+	Breaker BreakerInfo
 }
 
 // MissingNode is a node that did not describe its clients.
@@ -128,7 +132,7 @@ func (c *Conn) Consumers(ctx context.Context, queue string, opts ...ReadOption) 
 			ID: i.ID, Group: i.Group, Queue: i.Queue, Session: i.Session, Number: i.Consumer, Node: i.Node, Name: i.Name, Addr: i.Addr,
 			Prefetch: int(i.CreditMessages), Concurrency: int(i.Concurrency), NoAck: i.NoAck, Closing: i.Closing,
 			Held: int(i.Held), HeldBytes: int(i.HeldBytes), HeldSince: timeOf(i.HeldSinceMs), Workload: workloadFrom(i.Work),
-			Taker: Taker(i.Taker),
+			Taker: Taker(i.Taker), Breaker: breakerInfoFrom(i.Breaker),
 		}
 		if i.Connection != 0 {
 			info.Connection = transport.ConnectionID(i.Node, i.Connection)

@@ -445,7 +445,8 @@ func (d downstream) Unwrap() error { return d.error }
 
 // Downstream marks an error as a failure of a service that the handler needs. It does not
 // count towards the failure limit of the message, only towards the circuit breaker of the
-// queue.
+// queue. The delay before the next attempt grows with the queue's backoff, as after any other
+// error, unless an open breaker already slows the attempts.
 func Downstream(err error) error {
 	if err == nil {
 		return nil

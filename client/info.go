@@ -116,22 +116,24 @@ type BreakerState uint8
 const (
 	BreakerOff      = BreakerState(api.BreakerOff) // the queue has no circuit breaker
 	BreakerClosed   = BreakerState(api.BreakerClosed)
-	BreakerOpen     = BreakerState(api.BreakerIsOpen)   // no messages are delivered
-	BreakerHalfOpen = BreakerState(api.BreakerHalfOpen) // a few messages are delivered as a test
+	BreakerOpen     = BreakerState(api.BreakerIsOpen)   // a pause between two probes, in which no messages are delivered
+	BreakerHalfOpen = BreakerState(api.BreakerHalfOpen) // the next message is a probe; it may wait for one for any time
 )
 
 func (s BreakerState) String() string { return api.NameOf(s, "off", "closed", "open", "half-open") }
 
-// BreakerInfo describes the circuit breaker of a queue.
+// BreakerInfo describes the circuit breaker of a queue or of a consumer. Ten failures without an ack open it, and
+// so do five Downstream errors in a row. It then delivers a probe after each pause, and any ack closes it.
+// Before machine version 6, a breaker judges the last 20 attempts, and waits for the results of its probes.
 type BreakerInfo struct {
 	State      BreakerState
 	ByHand     bool          // opened with OpenBreaker; stays open until CloseBreaker
-	Until      time.Time     // open: estimated time of the next test; otherwise zero
-	OpenFor    time.Duration // duration of the current opening, or of the next one
-	Outcomes   int           // number of recent attempts that it considers, at most 20
-	Failures   int           // failed attempts among them
+	Until      time.Time     // open: estimated time of the next probe; otherwise zero
+	OpenFor    time.Duration // the pause between probes
+	Outcomes   int           // attempts that it has counted since the last ack
+	Failures   int           // failed attempts among them: all, from machine version 6 on
 	Downstream int           // consecutive Downstream errors
-	Probes     int           // half-open: messages being tested
+	Probes     int           // half-open: messages delivered since the pause
 
 	// Cause says in words why the breaker opened, with the last error. It is "" while the
 	// breaker is closed, and for one that was opened with OpenBreaker. Outcomes, Failures and
@@ -139,6 +141,14 @@ type BreakerInfo struct {
 	Cause       string
 	LastError   string    // of the last failure since it was closed
 	LastErrorAt time.Time // zero if there was none
+}
+
+func breakerInfoFrom(b api.BreakerInfo) BreakerInfo {
+	return BreakerInfo{
+		State: BreakerState(b.State), ByHand: b.ByHand, Until: timeOf(b.UntilMs), OpenFor: millis(b.OpenMs),
+		Outcomes: int(b.Outcomes), Failures: int(b.Failures), Downstream: int(b.Downstream), Probes: int(b.Probes),
+		Cause: b.Cause(), LastError: b.LastError, LastErrorAt: timeOf(b.LastErrorMs),
+	}
 }
 
 // TopicInfo has the settings and counters of a topic.
@@ -170,14 +180,8 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		Redelivered: q.Redelivered, Taken: q.Taken, Copies: q.Copies,
 		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
-		Breaker: BreakerInfo{
-			State: BreakerState(q.Breaker.State), ByHand: q.Breaker.ByHand,
-			Until: timeOf(q.Breaker.UntilMs), OpenFor: millis(q.Breaker.OpenMs),
-			Outcomes: int(q.Breaker.Outcomes), Failures: int(q.Breaker.Failures),
-			Downstream: int(q.Breaker.Downstream), Probes: int(q.Breaker.Probes),
-			Cause: q.Breaker.Cause(), LastError: q.Breaker.LastError, LastErrorAt: timeOf(q.Breaker.LastErrorMs),
-		},
-		Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
+		Breaker: breakerInfoFrom(q.Breaker),
+		Topic:   q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
 		ConsumersDetached: int(q.ConsumersDetached), Delivered: q.Delivered,
 		unreadyBytes: q.UnreadyBytes, refusedLetters: q.RefusedLetters, refusedBytes: q.RefusedBytes,
 	}

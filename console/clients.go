@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
@@ -28,6 +29,7 @@ type clientRow struct {
 	Node       string
 	State      string
 	Class      string
+	Probes     string // why a consumer gets only probes, and when the next one
 	Consumers  int
 	Held       int
 	Oldest     time.Duration // how long it has held its oldest message; 0 if it holds none
@@ -74,6 +76,8 @@ func consumersOf(r *http.Request, conn *client.Conn, queue string) clientList {
 			r.State, r.Class = "stops", "notice"
 		case i.Node == "":
 			r.State, r.Class = "not connected", "blocked"
+		case i.Breaker.State > client.BreakerClosed:
+			r.State, r.Class, r.Probes = "gets only probes", "blocked", status.Probes(i.Breaker, time.Now())
 		default:
 			r.State, r.Class = workState(&r, i.Workload)
 		}

@@ -94,6 +94,8 @@ type ConsumerInfo struct {
 
 	Group uint32    // of its queue
 	Taker api.Taker // of a take, which has no session and no connection; Name has it in words
+
+	Breaker api.BreakerInfo // its own; zero if it has not failed since its last ack, and from an older node
 }
 
 // ConsumerList is the reply to the query "consumers", ordered by ID.

@@ -791,11 +791,11 @@ components:
       type: object
       required: [state]
       properties:
-        state: {type: string, description: "off, closed, open or half-open."}
+        state: {type: string, description: "off, closed, open (the pause between two probes) or half-open (a probe waits for a message or a consumer)."}
         by_hand: *boolean
-        until: *time
-        open_for_ms: *integer
-        outcomes: *integer
+        until: {type: string, format: date-time, description: "When the next probe is due."}
+        open_for_ms: {type: integer, format: int64, description: "The pause between probes."}
+        outcomes: {type: integer, format: int64, description: "Attempts counted since the last ack."}
         failures: *integer
         downstream: *integer
         probes: *integer

@@ -77,7 +77,7 @@ type QueueInfo struct {
 // MaxListedLabelBytes keeps a page of queues small, whatever labels they have.
 const MaxListedLabelBytes = 1024
 
-// BreakerState is the state of a queue's circuit breaker.
+// BreakerState is the state of a circuit breaker.
 type BreakerState uint8
 
 const (

@@ -153,7 +153,7 @@ type BreakerAction uint8
 
 const (
 	BreakerOpen  BreakerAction = 1 // until an operator closes it
-	BreakerClose BreakerAction = 2 // and clear its window
+	BreakerClose BreakerAction = 2 // and those of its consumers, and forget their failures
 )
 
 // AppendTo appends the encoded item.

@@ -7,7 +7,7 @@ import (
 )
 
 // badges name the findings whose harm alone would say too little.
-var badges = map[kind]string{grows: "backlog grows", old: "old messages", dead: "dead letters", full: "near its limit"}
+var badges = map[kind]string{grows: "backlog grows", old: "old messages", dead: "dead letters", full: "near its limit", failing: "consumer fails"}
 
 // Queue returns the native name of the queue that the finding is about, or "".
 func (f Finding) Queue() string { return f.queue }

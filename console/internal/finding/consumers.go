@@ -16,26 +16,34 @@ import (
 )
 
 const (
-	consumersMax = 10_000 // among which the stuck ones are searched
+	consumersMax = 10_000 // among which the stuck and the failing ones are searched
 
 	// A consumer is stuck if it holds a message for so many leases of its queue, within these bounds. The
 	// lease says how long the queue's owner expects a job to take.
 	stuckLeases = 5
 	stuckMin    = 10 * time.Second
 	stuckMax    = 30 * time.Minute
+
+	// failingShown is how long after its last failure a consumer is a finding. Its breaker stays half open
+	// for as long as the queue is idle.
+	failingShown = 10 * time.Minute
 )
 
-var stuck = kind{"stuck", "consumers have held a message for long"}
+var (
+	stuck   = kind{"stuck", "consumers have held a message for long"}
+	failing = kind{"failing", "consumers keep failing, and get only probes"}
+)
 
-func stuckConsumers(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
-	if !slices.ContainsFunc(s.Queues, func(q status.Queue) bool { return q.Leased > 0 }) {
+// ofConsumers returns the consumers that are stuck or keep failing.
+func ofConsumers(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
+	if !slices.ContainsFunc(s.Queues, func(q status.Queue) bool { return q.Leased > 0 || (q.Settings.Breaker && q.Consumers > 0) }) {
 		return nil
 	}
-	return stuckAmong(conn.Consumers(ctx, "", client.MissingNodes(new([]client.MissingNode))), s)
+	return amongConsumers(conn.Consumers(ctx, "", client.MissingNodes(new([]client.MissingNode))), s)
 }
 
-// stuckAmong ends at an error, for example of an older node: the pages of the queues show it.
-func stuckAmong(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all []Finding) {
+// amongConsumers ends at an error, for example of an older node: the pages of the queues show it.
+func amongConsumers(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all []Finding) {
 	read := 0
 	for c, err := range consumers {
 		if read++; err != nil || read > consumersMax {
@@ -45,15 +53,23 @@ func stuckAmong(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all
 		if held := s.At.Sub(c.HeldSince); seen && !c.HeldSince.IsZero() && held >= min(max(stuckLeases*q.Settings.Lease, stuckMin), stuckMax) {
 			all = append(all, stuckConsumer(c, q, held))
 		}
+		// While the queue's breaker is not closed, all consumers fail, and the queue has the finding.
+		if seen && q.Breaker.State == client.BreakerClosed && c.Breaker.State > client.BreakerClosed && s.At.Sub(c.Breaker.LastErrorAt) < failingShown {
+			all = append(all, failingConsumer(c, q, s.At))
+		}
 	}
 	return all
 }
 
-// markStuck marks the queues of stuck consumers. The findings can be older than the sample, so it returns
-// only those whose queue still has a leased message.
+// markStuck marks the queues of stuck consumers. The findings can be older than the sample, so it leaves
+// out a stuck consumer whose queue has no leased message any more.
 func markStuck(s *Sample, found []Finding) (current []Finding) {
 	for _, f := range found {
-		if q := status.Find(s.Queues, f.queue); q != nil && q.Leased > 0 {
+		switch q := status.Find(s.Queues, f.queue); {
+		case q == nil:
+		case f.kind == failing:
+			current = append(current, f)
+		case q.Leased > 0:
 			q.Stuck, current = true, append(current, f)
 		}
 	}
@@ -65,13 +81,27 @@ func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Fi
 	f.Key += fmt.Sprint(" ", c.ID)
 	f.Title = "A consumer of " + q.Title() + " has held a message for " + words.About(held)
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
-	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases."
+	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases." + connectionOf(c)
 	f.Remedy, f.Command = "If its job hangs, restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)
 	if c.Speed > 0 {
 		f.Remedy += " If the message only waits for a free handler, lower the prefetch."
 	}
-	if c.Connection != "" {
-		f.Detail += " Its connection is " + visible.Lines(c.Connection) + ", from " + visible.Lines(c.Addr) + "."
-	}
 	return f
+}
+
+func failingConsumer(c client.ConsumerInfo, q status.Queue, now time.Time) Finding {
+	f := about(q, Degraded, failing, 0)
+	f.Key += fmt.Sprint(" ", c.ID)
+	f.Title = "A consumer of " + q.Title() + " keeps failing, and gets only probes"
+	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
+	f.Detail = status.Probes(c.Breaker, now) + connectionOf(c)
+	f.Remedy, f.Command = "Repair or stop this program. It gets its share of the messages again when it acks a probe.", remedy.Ferry("consumer list", q.Name)
+	return f
+}
+
+func connectionOf(c client.ConsumerInfo) string {
+	if c.Connection == "" {
+		return ""
+	}
+	return " Its connection is " + visible.Lines(c.Connection) + ", from " + visible.Lines(c.Addr) + "."
 }

@@ -60,8 +60,8 @@ type Finder struct {
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
 	f.redeliveries = f.redeliveries.next(s)
-	stuck := markStuck(s, f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) }))
-	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck, unaskedDrops(s),
+	consumers := markStuck(s, f.consumers.run(func() []Finding { return ofConsumers(ctx, conn, s) }))
+	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s),
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
 		requeueLoops(ctx, conn, s, f.redeliveries), standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0

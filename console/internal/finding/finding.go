@@ -22,7 +22,7 @@ const (
 	Lost                 // messages are missed, dropped or not published
 	Dead                 // messages have failed for good
 	Full                 // a queue refuses or drops messages, or soon will
-	Degraded             // a node or shard is not well
+	Degraded             // a node, shard or consumer is not well
 	Stuck                // a consumer keeps a message from all others, or requeues it in a loop
 	Held                 // messages are not delivered until an operator acts
 	Notice

@@ -161,7 +161,7 @@ func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
 			_ = yield(client.ConsumerInfo{Queue: "jobs"}, nil) && yield(client.ConsumerInfo{Queue: "jobs", Held: 1, HeldSince: start.Add(-c.held)}, nil)
 		}
 		s := sampleOf(start, client.QueueInfo{Name: "jobs", Settings: client.QueueSettings{Lease: c.lease}})
-		require.Equal(t, c.want, titles(stuckAmong(consumers, s)))
+		require.Equal(t, c.want, titles(amongConsumers(consumers, s)))
 	}
 }
 
@@ -270,5 +270,41 @@ func TestGrowthIsMeasuredAgainstTheRateOfTheQueue(t *testing.T) {
 	} {
 		q := status.Queue{QueueInfo: &c.q, In: c.out + 100, Out: c.out, Left: c.out}
 		require.Len(t, slowness(q, &Sample{Grown: func(string) float32 { return float32(q.Backlog()) }}), c.findings, i)
+	}
+}
+
+func TestHalfOpenBreakerIsNoStandstillAndHidesNone(t *testing.T) {
+	b := client.BreakerInfo{State: client.BreakerHalfOpen}
+	s := sampleOf(start, client.QueueInfo{Name: "a", Breaker: b}, client.QueueInfo{Name: "b", Breaker: b, Retrying: 1, Consumers: 1},
+		client.QueueInfo{Name: "c", Breaker: b, Ready: 1})
+	for i, want := range []status.State{status.Empty, status.HalfOpen, status.NoConsumer} {
+		require.Equal(t, want, s.Queues[i].State())
+		require.Equal(t, want == status.NoConsumer, stands(s.Queues[i]), want)
+	}
+}
+
+func TestFailingConsumerIsAFindingWhileItsQueueFlows(t *testing.T) {
+	for name, c := range map[string]struct {
+		queue, own client.BreakerState
+		failed     time.Duration // ago
+		detail     string
+	}{
+		"open":       {client.BreakerClosed, client.BreakerOpen, time.Second, "Its circuit breaker sends the next probe in 7s: all failed."},
+		"half open":  {client.BreakerClosed, client.BreakerHalfOpen, time.Minute, "Its circuit breaker sends the next probe as soon as possible: all failed."},
+		"idle queue": {client.BreakerClosed, client.BreakerHalfOpen, time.Hour, ""},
+		"closed":     {client.BreakerClosed, client.BreakerClosed, time.Second, ""},
+		"outage":     {client.BreakerOpen, client.BreakerOpen, time.Second, ""},
+	} {
+		own := client.BreakerInfo{State: c.own, Until: start.Add(7 * time.Second), Cause: "all failed", LastErrorAt: start.Add(-c.failed)}
+		consumers := func(yield func(client.ConsumerInfo, error) bool) {
+			yield(client.ConsumerInfo{Queue: "jobs", Breaker: own}, nil)
+		}
+		s := sampleOf(start, client.QueueInfo{Name: "jobs", Breaker: client.BreakerInfo{State: c.queue}})
+		var detail string
+		for _, f := range markStuck(s, amongConsumers(consumers, s)) {
+			detail += f.Detail
+		}
+		require.Equal(t, c.detail, detail, name)
+		require.False(t, s.Queues[0].Stuck, name)
 	}
 }

@@ -42,6 +42,7 @@ var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainAwaitsRetry, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
 	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
+	api.ExplainConsumerBreaker,
 })
 
 const noLook = "Ask a user with the right look on this queue, who sees more."
@@ -76,11 +77,11 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 }
 
 // stands reports whether a queue may be held up. Until its rates are known, a queue with leased messages
-// counts as working, unless its counts show a cause.
+// counts as working, unless its counts show a cause. A half-open breaker is none: it may only wait for a message.
 func stands(q status.Queue) bool {
 	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
 	needsNoConsumer := q.IsDeadLetters() || q.State() == status.HasLetters || q.IsDelayQueue() && q.Parked == 0 && !q.Paused
-	return !needsNoConsumer && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
+	return !needsNoConsumer && ((q.Ready+q.Parked > 0 && still) || q.GroupsParked > 0 || q.Breaker.State == client.BreakerOpen)
 }
 
 // causesInCounts returns the cause that the counts of a queue show, or none.

@@ -10,6 +10,8 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
+	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // State is a state in a word or two.
@@ -41,6 +43,16 @@ var (
 	Empty        = State{"empty", ""}
 	Works        = State{"works", Good}
 )
+
+// Probes says why a consumer gets only probes and when it gets the next one, in a sentence that is safe to show.
+// It returns "" if the consumer's breaker is closed.
+func Probes(b client.BreakerInfo, now time.Time) string {
+	when := view.NextProbe(b, now)
+	if when == "" {
+		return ""
+	}
+	return "Its circuit breaker sends the next probe " + when + ": " + visible.Lines(b.Cause) + "."
+}
 
 // Queue is a queue with what a sample adds to it.
 type Queue struct {
@@ -114,8 +126,6 @@ func (q Queue) State() State {
 		return Paused
 	case q.Breaker.State == client.BreakerOpen:
 		return BreakerOpen
-	case q.Breaker.State == client.BreakerHalfOpen:
-		return HalfOpen
 	case q.Looping:
 		return Looping
 	case q.GroupsParked > 0:
@@ -129,6 +139,8 @@ func (q Queue) State() State {
 		return Stopped
 	case q.Stuck && q.Leased > 0:
 		return Stuck
+	case q.Breaker.State == client.BreakerHalfOpen && q.Backlog() > 0: // it can last for ever, so it must hide no other cause
+		return HalfOpen
 	case q.HeldUp && q.Ready+q.Parked > 0:
 		return HeldUp
 	case q.Backlog() == 0:

@@ -265,8 +265,12 @@ groups:
         annotations:
           summary: "{{ $labels.queue }} has a requeue loop: `ferry explain` prints the command that ends it"
 
+      # The metric is 1 for open and half open, which alternate during an outage. A breaker also stays half open
+      # while its queue is idle, so messages must wait, or have been tried lately.
       - alert: FerryBreakerOpen
-        expr: max by (job, group, queue) (ferry_queue_breaker_open) == 1
+        expr: |
+          max by (job, group, queue) (ferry_queue_breaker_open) == 1
+          and on (job, group, queue) (ferry_queue_messages_ready > 0 or increase(ferry_queue_delivered_messages_total[10m]) > 0)
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -260,6 +260,7 @@ tests:
       - {series: 'ferry_queue_consumers{job="ferry",instance="n2",group="0",queue="mail.dlq"}', values: '0x60'}
       - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n2",group="0",queue="mail.dlq"}', values: '9999x60'}
       - {series: 'ferry_queue_breaker_open{job="ferry",instance="n2",group="0",queue="pay"}', values: '1x60'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n2",group="0",queue="pay"}', values: '900x60'}
       - {series: 'ferry_queue_messages{job="ferry",instance="n2",group="0",queue="pay"}', values: '900x60'}
       - {series: 'ferry_queue_limit_messages{job="ferry",instance="n2",group="0",queue="pay"}', values: '1000x60'}
       - {series: 'ferry_queue_bytes{job="ferry",instance="n2",group="0",queue="pay"}', values: '95x60'}
@@ -284,6 +285,20 @@ tests:
       - eval_time: 6m
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
+
+  - name: a breaker whose probes fail in a quiet queue, and one that stays half open in an idle queue
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_breaker_open{job="ferry",instance="n1",group="0",queue="pay"}', values: '1x30'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="pay"}', values: '0x30'}
+      - {series: 'ferry_queue_delivered_messages_total{job="ferry",instance="n1",group="0",queue="pay"}', values: '10x4 11x4 12x4 13x4 14x4 15x5'}
+      - {series: 'ferry_queue_breaker_open{job="ferry",instance="n1",group="0",queue="idle"}', values: '1x30'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="idle"}', values: '0x30'}
+      - {series: 'ferry_queue_delivered_messages_total{job="ferry",instance="n1",group="0",queue="idle"}', values: '0 10x29'}
+    alert_rule_test:
+      - eval_time: 24m
+        alertname: FerryBreakerOpen
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing"}}]
 
   - name: a requeue loop that lasts through a failover, and a short one
     interval: 1m

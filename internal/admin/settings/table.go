@@ -110,7 +110,7 @@ var All = complete([]*Setting{
 		Help: "tenants take turns"},
 	{Flag: "breaker", Field: "breaker", Go: "Breaker", bit: api.SettingBreaker, scope: anySubscription,
 		Kind: Switch, Group: Retries, Line: LineBreaker,
-		Help: "stop deliveries while most attempts fail (circuit breaker)"},
+		Help: "send only probes to consumers that keep failing (circuit breaker)"},
 	{Flag: "dispatch-rate", Field: "dispatch_rate", Go: "DispatchRate", bit: api.SettingDispatchRate, scope: anySubscription,
 		Kind: Number, Max: math.MaxUint32, Group: Order, Line: LineRate,
 		Help: "limit of deliveries per second; 0: no limit"},

@@ -1,6 +1,11 @@
 package view
 
-import "github.com/ferrymq/ferrymq/client"
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+)
 
 // Breaker is the JSON of a circuit breaker.
 type Breaker struct {
@@ -22,6 +27,17 @@ func BreakerOf(b client.BreakerInfo) Breaker {
 	return Breaker{State: b.State.String(), ByHand: b.ByHand, Until: Time(b.Until), OpenMillis: b.OpenFor.Milliseconds(),
 		Outcomes: b.Outcomes, Failures: b.Failures, Downstream: b.Downstream, Probes: b.Probes,
 		Cause: b.Cause, LastError: b.LastError, LastAt: Time(b.LastErrorAt)}
+}
+
+// NextProbe returns when a consumer gets its next probe, in words, or "" if its breaker is closed.
+func NextProbe(b client.BreakerInfo, now time.Time) string {
+	switch b.State {
+	case client.BreakerOpen:
+		return duration.In(b.Until.Sub(now))
+	case client.BreakerHalfOpen:
+		return "as soon as possible"
+	}
+	return ""
 }
 
 // QueueBreaker is a circuit breaker with the name of its queue.

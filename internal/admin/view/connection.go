@@ -47,27 +47,32 @@ func ConnectionOf(i client.ConnectionInfo) Connection {
 
 // Consumer is the JSON of a consumer.
 type Consumer struct {
-	Queue       string `json:"queue"`
-	Name        string `json:"name"`
-	Node        string `json:"node"`       // "" while its client is not connected
-	Addr        string `json:"addr"`       // like connection "" if the node did not answer
-	Connection  string `json:"connection"` // ID for `ferry connection close`
-	Session     string `json:"session"`    // hex
-	Consumer    uint32 `json:"consumer"`
-	Prefetch    int    `json:"prefetch"`
-	Concurrency int    `json:"concurrency"`
-	NoAck       bool   `json:"no_ack"`
-	Closing     bool   `json:"closing"`
-	HeldBytes   int    `json:"held_bytes"`
-	Taker       Taker  `json:"taker,omitzero"` // of a take
+	Queue       string  `json:"queue"`
+	Name        string  `json:"name"`
+	Node        string  `json:"node"`       // "" while its client is not connected
+	Addr        string  `json:"addr"`       // like connection "" if the node did not answer
+	Connection  string  `json:"connection"` // ID for `ferry connection close`
+	Session     string  `json:"session"`    // hex
+	Consumer    uint32  `json:"consumer"`
+	Prefetch    int     `json:"prefetch"`
+	Concurrency int     `json:"concurrency"`
+	NoAck       bool    `json:"no_ack"`
+	Closing     bool    `json:"closing"`
+	HeldBytes   int     `json:"held_bytes"`
+	Taker       Taker   `json:"taker,omitzero"`   // of a take
+	Breaker     Breaker `json:"breaker,omitzero"` // its own, if it has failed since its last ack
 	Handled
 }
 
 // ConsumerOf converts a consumer.
 func ConsumerOf(i client.ConsumerInfo) Consumer {
-	return Consumer{
+	c := Consumer{
 		Queue: i.Queue, Name: i.Name, Node: i.Node, Addr: i.Addr, Connection: i.Connection, Session: sessionText(i.Session),
 		Consumer: i.Number, Prefetch: i.Prefetch, Concurrency: i.Concurrency, NoAck: i.NoAck, Closing: i.Closing,
 		HeldBytes: i.HeldBytes, Taker: Taker(i.Taker), Handled: handledOf(i.Held, i.HeldSince, i.Workload),
 	}
+	if i.Breaker.State != client.BreakerOff {
+		c.Breaker = BreakerOf(i.Breaker)
+	}
+	return c
 }

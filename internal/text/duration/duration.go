@@ -85,3 +85,8 @@ func Format(d time.Duration) string {
 	}
 	return text.String()
 }
+
+// In returns "in 7s" for an event that is this far away, rounded up to a second. An overdue event is "in 1s".
+func In(d time.Duration) string {
+	return "in " + Format(max(d+time.Second-1, time.Second).Truncate(time.Second))
+}

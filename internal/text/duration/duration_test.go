@@ -52,3 +52,9 @@ func FuzzParse(f *testing.F) {
 		require.Equal(t, time.Duration(n), again)
 	})
 }
+
+func TestInRoundsUpToASecond(t *testing.T) {
+	for d, want := range map[time.Duration]string{-time.Hour: "in 1s", 0: "in 1s", 6001 * time.Millisecond: "in 7s", time.Minute: "in 1m"} {
+		require.Equal(t, want, In(d))
+	}
+}

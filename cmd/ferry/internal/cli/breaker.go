@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -26,16 +27,30 @@ func breakerText(b view.Breaker) string {
 func breakerStateText(b view.Breaker) string {
 	switch b.State {
 	case client.BreakerClosed.String():
+		if b.Failures == b.Outcomes { // always, from machine version 6 on
+			return fmt.Sprintf("closed: %s since the last ack, %d in a row downstream", api.Count(b.Failures, "failure"), b.Downstream)
+		}
 		return fmt.Sprintf("closed: %d of the last %d attempts failed, %d in a row downstream", b.Failures, b.Outcomes, b.Downstream)
 	case client.BreakerOpen.String():
 		if b.ByHand {
 			return "open, by hand: until it is closed"
 		}
-		return fmt.Sprintf("open until about %s, for %s", orNone(b.Until), millisText(b.OpenMillis))
+		return fmt.Sprintf("open until the next probe at about %s, after a pause of %s", orNone(b.Until), millisText(b.OpenMillis))
 	case client.BreakerHalfOpen.String():
-		return "half open: " + api.Count(b.Probes, "trial message") + " now"
+		if b.Probes == 0 {
+			return "half open, the next message is a probe"
+		}
+		return "half open: " + api.Count(b.Probes, "probe") + " sent"
 	}
 	return b.State
+}
+
+// consumerBreakerText describes the breaker of a consumer that gets only probes. For others it returns "".
+func consumerBreakerText(b client.BreakerInfo, now time.Time) string {
+	if when := view.NextProbe(b, now); when != "" {
+		return b.State.String() + ", next probe " + when
+	}
+	return ""
 }
 
 func (a *app) breaker() *cobra.Command {
@@ -47,6 +62,9 @@ func (a *app) breakerShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show QUEUE",
 		Short: "Show a queue's circuit breaker",
+		Long: "Show a queue's circuit breaker. It is open during the pause between two probes, and half open\n" +
+			"while a probe waits for a message or a consumer. Any ack closes it, unless it was opened by hand.\n" +
+			"`ferry consumer list` shows the breakers of single consumers.",
 	}
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -73,7 +91,7 @@ func (a *app) breakerSet(open bool) *cobra.Command {
 	}
 	act, done := (*client.Conn).OpenBreaker, "opened"
 	if !open {
-		c.Use, c.Short = "close QUEUE", "Close a queue's circuit breaker and reset its counters"
+		c.Use, c.Short = "close QUEUE", "Close the circuit breakers of a queue and its consumers"
 		act, done = (*client.Conn).CloseBreaker, "closed"
 	}
 	return a.actOnQueue(c, act, "breaker "+done)

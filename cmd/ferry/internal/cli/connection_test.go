@@ -36,7 +36,9 @@ func TestConnectionAndConsumerLists(t *testing.T) {
 
 	n.replies[transport.QueryConsumers] = transport.ConsumerList{Consumers: []transport.ConsumerInfo{
 		{ID: 1, Queue: "orders", Node: "n1", Connection: 7, Name: "idle"},
-		{ID: 2, Queue: "mails", Held: 2, HeldSinceMs: held, Work: transport.Workload{Failed: 4}}}}
+		{ID: 2, Queue: "mails", Held: 2, HeldSinceMs: held, Work: transport.Workload{Failed: 4},
+			Breaker: api.BreakerInfo{State: api.BreakerIsOpen, UntilMs: time.Now().Add(time.Hour).UnixMilli()}}}}
+	require.Regexp(t, `(?m)^mails .* open, next probe in (1h|59m\d*s?)$`, n.run(ExitOK, "", "consumer", "list").out)
 	require.Equal(t, []string{"mails", "orders"}, firstWords(n.run(ExitOK, "", "consumer", "list").out))
 	var list []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(n.run(ExitOK, "", "consumer", "list", "orders", "-o", "json").out), &list))
@@ -45,6 +47,8 @@ func TestConnectionAndConsumerLists(t *testing.T) {
 	require.EqualValues(t, 4, list[0]["failed"])
 	require.Equal(t, "n1/7", list[1]["connection"])
 	require.NotContains(t, list[1], "held_since")
+	require.Subset(t, list[0]["breaker"], map[string]any{"state": "open"})
+	require.NotContains(t, list[1], "breaker")
 
 	n.queryCode = api.CodeUnsupported
 	require.Contains(t, n.run(ExitRefused, "", "consumer", "list").err, "node n1 runs an older build, which cannot list consumers")

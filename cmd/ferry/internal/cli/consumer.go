@@ -25,7 +25,9 @@ func (a *app) consumerList() *cobra.Command {
 			"it got and has not settled, and OLDEST is how long it has held the first of them. A\n" +
 			"consumer without a node has lost its connection, and may come back.\n\n" +
 			"SETTLED counts the messages that it has handled since it connected, and FAILED those that\n" +
-			"failed or were rejected. The consumers of one session on one queue share these numbers.",
+			"failed or were rejected. The consumers of one session on one queue share these numbers.\n\n" +
+			"In a queue with a circuit breaker, a consumer that keeps failing gets only probes, until it\n" +
+			"acks a message. BREAKER says when it gets the next one.",
 	}
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -50,13 +52,13 @@ func (a *app) consumerList() *cobra.Command {
 			for _, i := range list {
 				views = append(views, view.ConsumerOf(i))
 				rows = append(rows, []string{i.Queue, i.Name, i.Node, i.Addr, strconv.Itoa(i.Held), agoText(i.HeldSince, now),
-					strconv.Itoa(i.Prefetch), strconv.Itoa(i.Settled), strconv.Itoa(i.Failed), speedText(i.Speed), i.Connection})
+					strconv.Itoa(i.Prefetch), strconv.Itoa(i.Settled), strconv.Itoa(i.Failed), speedText(i.Speed), i.Connection, consumerBreakerText(i.Breaker, now)})
 			}
 			a.warnMissing(missing)
 			if a.json() {
 				return printJSON(a.Out, views)
 			}
-			return table(a.Out, []string{"QUEUE", "NAME", "NODE", "ADDRESS", "HELD", "OLDEST", "PREFETCH", "SETTLED", "FAILED", "SETTLED/S", "CONNECTION"}, rows)
+			return table(a.Out, []string{"QUEUE", "NAME", "NODE", "ADDRESS", "HELD", "OLDEST", "PREFETCH", "SETTLED", "FAILED", "SETTLED/S", "CONNECTION", "BREAKER"}, rows)
 		})
 	}
 	return a.remote(c)

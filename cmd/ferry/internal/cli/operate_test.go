@@ -13,16 +13,17 @@ func TestOperate(t *testing.T) {
 	n := newFakeNode(t)
 	n.replies["queue"] = transport.QueueReply{Name: "orders", Breaker: api.BreakerInfo{
 		State: api.BreakerIsOpen, UntilMs: 4_102_444_800_000, OpenMs: 20_000}}
-	require.Equal(t, "breaker of orders is open until about 2100-01-01T00:00:00Z, for 20s\n", n.run(ExitOK, "", "breaker", "show", "orders").out)
+	require.Equal(t, "breaker of orders is open until the next probe at about 2100-01-01T00:00:00Z, after a pause of 20s\n", n.run(ExitOK, "", "breaker", "show", "orders").out)
 	require.JSONEq(t, `{"queue":"orders","state":"open","until":"2100-01-01T00:00:00Z","open_for_ms":20000}`,
 		n.run(ExitOK, "", "breaker", "show", "orders", "-o", "json").out)
 	for state, text := range map[api.BreakerInfo]string{
 		{}: "off",
 		{State: api.BreakerClosed, Outcomes: 9, Failures: 2}:    "closed: 2 of the last 9 attempts failed, 0 in a row downstream",
+		{State: api.BreakerClosed, Outcomes: 2, Failures: 2}:    "closed: 2 failures since the last ack, 0 in a row downstream",
 		{State: api.BreakerIsOpen, ByHand: true}:                "open, by hand: until it is closed",
-		{State: api.BreakerHalfOpen, Probes: 2, OpenMs: 40_000}: "half open: 2 trial messages now",
-		{State: api.BreakerHalfOpen}:                            "half open: 0 trial messages now",
-		{State: api.BreakerHalfOpen, Outcomes: 10, Failures: 6, LastError: "no route"}: "half open: 0 trial messages now: " +
+		{State: api.BreakerHalfOpen, Probes: 2, OpenMs: 40_000}: "half open: 2 probes sent",
+		{State: api.BreakerHalfOpen}:                            "half open, the next message is a probe",
+		{State: api.BreakerHalfOpen, Outcomes: 10, Failures: 6, LastError: "no route"}: "half open, the next message is a probe: " +
 			"6 of the last 10 attempts failed; last error: no route",
 	} {
 		n.replies["queue"] = transport.QueueReply{Name: "orders", Breaker: state}
