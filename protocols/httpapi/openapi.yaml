@@ -759,6 +759,8 @@ components:
         policy: {type: string, description: "The policy of an AMQP queue. Not in lists."}
         operator_policy: *string
         settings_from_policy: {type: array, items: {type: string}, description: "The settings that come from these policies, by the names of their flags. Not in lists."}
+        policy_warnings: {type: array, items: {type: string}, description: "Why a key of these policies has no effect. Not in lists."}
+        consumer_timeout_ms: {type: integer, description: "How long an AMQP consumer may keep a message unacked. Not in lists."}
         dead_letter_queue: *string
         dead_letter_owner: *string
         owned: *boolean

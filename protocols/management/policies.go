@@ -70,7 +70,14 @@ func (k policyKind) put(c *call) error {
 	if declaration.CheckPolicy(p) == nil {
 		c.warnOfLosses(p, func(x *access.Extras) { x.SetPolicy(p) })
 	}
-	return c.done(len(found) == 0, declaration.SetPolicy(c.Context(), c.conn, p))
+	if err := declaration.SetPolicy(c.Context(), c.conn, p); err != nil {
+		return err
+	}
+	isSet := func(o access.Policy) bool { return o.Vhost == p.Vhost && o.Name == p.Name && o.Operator == p.Operator }
+	for _, warning := range declaration.TimeoutWarnings(c.Context(), c.conn, isSet) {
+		c.o.Logger.Warn("a key of a policy has no effect", "vhost", p.Vhost, "why", warning)
+	}
+	return c.done(len(found) == 0, nil)
 }
 
 func (k policyKind) delete(c *call) error {

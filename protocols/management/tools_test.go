@@ -195,7 +195,7 @@ func TestTerraformReadsBackWhatItHasWritten(t *testing.T) {
 	resources := [][2]string{
 		{"vhosts/a.b", `{"description": "the shop", "tags": ["eu"], "tracing": false, "default_queue_type": "quorum"}`},
 		{"policies/a.b/p", `{"pattern": "^q", "priority": 2, "apply-to": "queues", "definition": {"max-length": 5}}`},
-		{"operator-policies/a.b/p", `{"pattern": "^q", "priority": 0, "apply-to": "queues", "definition": {"max-length": 4}}`},
+		{"operator-policies/a.b/p", `{"pattern": "^q", "priority": 0, "apply-to": "queues", "definition": {"max-length": 4, "consumer-timeout": 9000}}`},
 		{"exchanges/a.b/x:1", `{"type": "topic", "durable": false, "auto_delete": false, "arguments": {"alternate-exchange": "y", "team": "a"}}`},
 		{"queues/a.b/q:1", `{"durable": true, "auto_delete": false, "arguments": {}}`},
 		{"queues/a.b/r", `{"durable": false, "auto_delete": true, "arguments": {"x-queue-type": "classic", "x-consumer-timeout": 5, "x-message-ttl": 9}}`},
@@ -208,7 +208,7 @@ func TestTerraformReadsBackWhatItHasWritten(t *testing.T) {
 		c.get(r[0]).has(r[1])
 	}
 	c.get("vhost-limits/a.b").has(`{"#": 0}`)
-	c.get("queues/a.b").has(`{"0.type": "quorum", "0.effective_policy_definition": {"max-length": 4}, "1.type": "classic",
+	c.get("queues/a.b").has(`{"0.type": "quorum", "0.effective_policy_definition": {"max-length": 4, "consumer-timeout": 9000}, "1.type": "classic",
 		"2.arguments.x-dead-letter-exchange": "` + long + `"}`)
 	for _, between := range []string{"bindings/a.b/e/x:1/q/q:1", "bindings/a.b/e/amq.topic/e/x:1"} {
 		var keys []string

@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Queue is the JSON of a queue.
@@ -62,6 +63,9 @@ type Queue struct {
 	Policy         string   `json:"policy,omitempty"`
 	OperatorPolicy string   `json:"operator_policy,omitempty"`
 	FromPolicy     []string `json:"settings_from_policy,omitempty"` // by their flags
+	PolicyWarnings []string `json:"policy_warnings,omitempty"`
+
+	ConsumerTimeoutMs int64 `json:"consumer_timeout_ms,omitempty"`
 
 	// Only in a cluster with shards:
 	Shard      string `json:"shard,omitempty"`
@@ -150,7 +154,19 @@ func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, info *client
 	policies := declaration.PolicyOf(labels)
 	v.Policy, v.OperatorPolicy, v.FromPolicy = policies.Policy, policies.Operator, declaration.FromPolicy(info, labels)
 	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
+	v.ConsumerTimeoutMs = declaration.TimeoutOf(labels).Milliseconds()
+	if v.Policy != "" || v.OperatorPolicy != "" {
+		v.PolicyWarnings = declaration.TimeoutWarnings(ctx, c, v.hasPolicy, opts...)
+	}
 	return err
+}
+
+func (v *Queue) hasPolicy(p access.Policy) bool {
+	name := v.Policy
+	if p.Operator {
+		name = v.OperatorPolicy
+	}
+	return p.Name == name && vhost.Of(v.Name).Is(p.Vhost)
 }
 
 // DropsOf converts the result of Conn.Drops, for Queue.Drops. A cluster that does not count them yet has none.

@@ -115,12 +115,12 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		return info, false, err
 	}
 	s := d.Settings()
-	if queueType == typeQuorum {
-		supported, err := HasQuorumFeatures(ctx, c.Conn)
+	if queueType == typeQuorum || len(d.LaterArguments()) > 0 {
+		version, err := MachineVersion(ctx, c.Conn)
 		if err != nil {
 			return info, false, err
 		}
-		kept := KeepBehaviour(settings.Queue{QueueSettings: s, QueueOptions: o}, nil, supported)
+		kept := KeepBehaviour(settings.Queue{QueueSettings: s, QueueOptions: o}, nil, version)
 		s, o = kept.QueueSettings, kept.QueueOptions
 	}
 	o.Owned = exclusive

@@ -213,7 +213,9 @@ func applyOperatorLimits(x *access.Extras, native string, q *settings.Queue) (fl
 // queue has lifted or replaced. As in RabbitMQ, a key stays although an argument wins.
 func EffectiveDefinition(info *client.QueueInfo, labels map[string]string) table.Table {
 	q := limitsOf(info.Name, settings.Of(info), labels)
-	lifted := slices.DeleteFunc(slices.Clone(policy.Keys), func(key string) bool { return slices.Contains(policy.RetryKeys, key) || q.Excess(key) == 0 })
+	lifted := slices.DeleteFunc(slices.Clone(policy.Keys), func(key string) bool {
+		return slices.Contains(policy.RetryKeys, key) || key == policy.ConsumerTimeout || q.Excess(key) == 0
+	})
 	d, _ := inLabels(labels)
 	if want, has := d.retry(), info.Settings.Retry; has.Kind != want.Kind || want.Base > 0 && (has.Base != want.Base || has.Max != want.Max) {
 		lifted = append(lifted, policy.RetryKeys...)

@@ -74,12 +74,13 @@ func OfQueue(q Resource, m Queue) (Declaration, error) {
 		return d, q.errArgument(argDeadKey, errors.New("routing_key_but_no_dlx_defined"))
 	}
 	if !d.is(argQueueType, typeQuorum) {
-		return Declaration{entries: d.entries.Without(argQueueType)}.withIgnored(queueArguments, given), nil // classic is the default
+		d.entries = d.entries.Without(argQueueType) // classic is the default
+		return d.withIgnored(queueArguments, given).withValid(timeoutArguments, given), nil
 	}
 	if property := notOfQuorumQueues(m); property != "" {
 		return d, &Error{q, fmt.Sprintf("invalid property '%s'", property), errors.New("it is of queue type quorum")}
 	}
-	return d.withIgnored(queueArguments, m.Arguments).withRetry(m.Arguments), nil
+	return d.withIgnored(queueArguments, m.Arguments).withValid(laterArguments, m.Arguments), nil
 }
 
 // notOfQuorumQueues returns the property for which RabbitMQ refuses to make a quorum queue, or "".
@@ -176,7 +177,7 @@ func WithoutEffect(labels map[string]string, routes bool) (names []string) {
 	}
 	unknown, _ := d.argument(fieldUnknown)
 	for name := range unknown.Items() {
-		if !slices.Contains(d.RetryArguments(), name.String()) {
+		if !slices.Contains(d.LaterArguments(), name.String()) {
 			names = append(names, name.String())
 		}
 	}

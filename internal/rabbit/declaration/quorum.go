@@ -16,7 +16,8 @@ import (
 )
 
 // This file has the features that RabbitMQ 4.3 gives quorum queues: delayed retry, and priorities without an
-// argument. A queue gets them when it is created, so one that has ignored them keeps its behaviour.
+// argument. A queue gets them when it is created, so one that has ignored them keeps its behaviour. The same
+// holds for x-consumer-timeout, in every type of queue.
 
 // QuorumFeaturesVersion is the first machine version in which every node knows these features.
 const QuorumFeaturesVersion = 5
@@ -38,6 +39,9 @@ var retryArguments = []argument{
 	{argRetryMax, number(1, math.MaxInt64)},
 }
 
+// laterArguments are those that earlier releases have ignored.
+var laterArguments = slices.Concat(retryArguments, timeoutArguments)
+
 // MachineVersion returns the version that the connected node has reached, or 0 if it has joined no cluster. It
 // waits for no newer one, because programs declare queues during an upgrade.
 func MachineVersion(ctx context.Context, conn *client.Conn) (int, error) {
@@ -48,15 +52,9 @@ func MachineVersion(ctx context.Context, conn *client.Conn) (int, error) {
 	return info.Groups[0].MachineVersion, err
 }
 
-// HasQuorumFeatures reports whether MachineVersion has reached QuorumFeaturesVersion.
-func HasQuorumFeatures(ctx context.Context, conn *client.Conn) (bool, error) {
-	version, err := MachineVersion(ctx, conn)
-	return version >= QuorumFeaturesVersion, err
-}
-
-// withRetry adds the valid arguments of delayed retry.
-func (d Declaration) withRetry(given table.Table) Declaration {
-	for _, a := range retryArguments {
+// withValid adds those of the given arguments that are known and valid.
+func (d Declaration) withValid(known []argument, given table.Table) Declaration {
+	for _, a := range known {
 		if v, ok := given.Get(a.name); ok {
 			if v, err := a.read(v); err == nil {
 				d = d.with(a.name, v)
@@ -66,13 +64,13 @@ func (d Declaration) withRetry(given table.Table) Declaration {
 	return d
 }
 
-func (d Declaration) withoutRetry() Declaration {
-	return Declaration{d.entries.Without(argRetryType, argRetryMin, argRetryMax)}
-}
+// LaterArguments returns the names of the arguments of delayed retry and of the consumer timeout that the
+// queue does not ignore.
+func (d Declaration) LaterArguments() []string { return d.namesOf(laterArguments) }
 
-// RetryArguments returns the names of the arguments of delayed retry that the queue does not ignore.
-func (d Declaration) RetryArguments() (names []string) {
-	for _, a := range retryArguments {
+// namesOf returns the names of those known arguments that d has.
+func (d Declaration) namesOf(known []argument) (names []string) {
+	for _, a := range known {
 		if _, ok := d.entries.Get(a.name); ok {
 			names = append(names, a.name)
 		}
@@ -129,13 +127,19 @@ func WithoutNewKeys(p access.Policy, version int) (_ access.Policy, had []string
 	return p, had, needed
 }
 
-// KeepBehaviour returns a declared or imported queue with only those features that the cluster supports
+// KeepBehaviour returns a declared or imported queue with only those features that a machine version has
 // and that the existing queue does not ignore. existing is nil for a new queue.
-func KeepBehaviour(q settings.Queue, existing *settings.Queue, supported bool) settings.Queue {
+func KeepBehaviour(q settings.Queue, existing *settings.Queue, version int) settings.Queue {
 	d, _ := inLabels(q.Labels)
+	if version < policy.TimeoutVersion || d.isIgnoredBy(existing, timeoutArguments) {
+		next := Declaration{d.entries.Without(argTimeout)}
+		q.Labels = d.relabel(q.Labels, next)
+		d = next
+	}
 	if !d.is(argQueueType, typeQuorum) {
 		return q
 	}
+	supported := version >= QuorumFeaturesVersion
 	if _, own := d.number(argMaxPriority); !own {
 		if existing != nil && existing.MaxPriority == nil {
 			q.MaxPriority = nil
@@ -143,19 +147,22 @@ func KeepBehaviour(q settings.Queue, existing *settings.Queue, supported bool) s
 			q.MaxPriority = new(uint8(0))
 		}
 	}
-	if !supported || existing != nil && d.retryIsIgnoredBy(existing.Labels) {
-		next := d.withoutRetry()
+	if !supported || d.isIgnoredBy(existing, retryArguments) {
+		next := Declaration{d.entries.Without(argRetryType, argRetryMin, argRetryMax)}
 		q.Labels, q.Retry = d.relabel(q.Labels, next), next.Settings().Retry
 	}
 	return q
 }
 
-// retryIsIgnoredBy reports whether the queue with these labels was declared with the delayed retry of d, and
-// ignores it. A label may have only the names of ignored arguments.
-func (d Declaration) retryIsIgnoredBy(labels map[string]string) bool {
-	old, _ := inLabels(labels)
-	ignored, shown := WithoutEffect(labels, true), old.declared(nil)
-	for _, name := range d.RetryArguments() {
+// isIgnoredBy reports whether a queue exists, was declared with the values that d has for some arguments, and
+// ignores them. A label may have only the names of ignored arguments.
+func (d Declaration) isIgnoredBy(existing *settings.Queue, arguments []argument) bool {
+	if existing == nil {
+		return false
+	}
+	old, _ := inLabels(existing.Labels)
+	ignored, shown := WithoutEffect(existing.Labels, true), old.declared(nil)
+	for _, name := range d.namesOf(arguments) {
 		want, _ := d.entries.Get(name)
 		if has, known := shown.Get(name); known && has.String() != want.String() || !slices.Contains(ignored, name) {
 			return false

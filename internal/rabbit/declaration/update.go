@@ -36,6 +36,11 @@ func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 			return err
 		}
 	}
+	version, err := MachineVersion(ctx, conn)
+	if err != nil {
+		return err
+	}
+	p = policy.ToStore(p, version)
 	p.Owner, p.ApplyTo = "", cmp.Or(p.ApplyTo, "all")
 	return changePolicies(ctx, conn, vhost.Name(p.Vhost), func(x *access.Extras) { x.SetPolicy(p) })
 }

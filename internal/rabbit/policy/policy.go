@@ -53,6 +53,8 @@ const (
 	RetryType     = "delayed-retry-type"
 	RetryMin      = "delayed-retry-min"
 	RetryMax      = "delayed-retry-max"
+
+	ConsumerTimeout = "consumer-timeout" // see timeout.go
 )
 
 // keyKind says how a key takes effect.
@@ -62,7 +64,6 @@ const (
 	likeArgument keyKind = iota // it sets the same as an argument of RabbitMQ
 	delayedRetry                // likewise, but only in quorum queues
 	setting                     // it is a flag in the table of settings
-	ignored                     // it is accepted, and has no effect
 )
 
 type keyRow struct {
@@ -88,7 +89,7 @@ var keyTable = []keyRow{
 	{RetryType, delayedRetry, 5, ""},
 	{RetryMin, delayedRetry, 5, ""},
 	{RetryMax, delayedRetry, 5, ""},
-	{"consumer-timeout", ignored, 6, ""},
+	{ConsumerTimeout, likeArgument, TimeoutVersion, ""},
 	{"retry", setting, 5, "Retry"},
 	{"retry-base", setting, 5, "RetryBaseMs"},
 	{"retry-max", setting, 5, "RetryMaxMs"},
@@ -227,7 +228,7 @@ var lackedKeys = []struct {
 }
 
 // alwaysAccepted are further keys of RabbitMQ. Every release accepts them, also one that gives them no effect.
-var alwaysAccepted = []string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}
+var alwaysAccepted = []string{"ha-sync-batch-size", "queue-version", ConsumerTimeout, "stream-filter-size-bytes"}
 
 // Known reports whether a key has an effect, or RabbitMQ without plugins knows it.
 func Known(key string) bool {
@@ -360,6 +361,9 @@ func candidates(deadline time.Time, x *access.Extras, v vhost.Name, ofType, name
 		}
 		if err != nil {
 			return nil, fmt.Errorf("policy %q: %w", p.Name, err)
+		}
+		if !hasTimeoutMark(*p) {
+			values = values.Without(ConsumerTimeout)
 		}
 		if matches && !lacksKey(ofType, version, values) {
 			all = append(all, candidate{*p, values})

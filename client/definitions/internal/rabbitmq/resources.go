@@ -141,7 +141,7 @@ func (r *reader) readQueue(line int, e entry) {
 		r.leaveOut(line, "it is temporary, and its program declares it", subject)
 		return
 	}
-	e.Arguments.value = e.Arguments.value.Without(d.RetryArguments()...) // they have an effect in this queue
+	e.Arguments.value = e.Arguments.value.Without(d.LaterArguments()...) // they have an effect in this queue
 	r.accept(line, declaration.KindQueue, e)
 	r.Queues = append(r.Queues, Queue{line, q.Native, d.Settings(), options})
 }

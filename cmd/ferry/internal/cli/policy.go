@@ -34,6 +34,7 @@ func policyGroup(a *app) *cobra.Command {
 			if err := f(ctx, conn, p); err != nil {
 				return err
 			}
+			a.sayAll("Warning", declaration.TimeoutWarnings(ctx, conn, func(o access.Policy) bool { return o.Vhost == p.Vhost }))
 			return a.done("policy", p.Name, done)
 		})
 	}

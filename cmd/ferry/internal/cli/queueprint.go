@@ -7,11 +7,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 // printQueue prints the contents, counters and settings of a queue.
@@ -74,6 +76,12 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 	}
 	special, usual := settings.Describe(info, more)
 	pairs = append(pairs, special...)
+	if q.ConsumerTimeoutMs > 0 {
+		pairs = append(pairs, "Consumer timeout", duration.Format(time.Duration(q.ConsumerTimeoutMs)*time.Millisecond))
+	}
+	for _, warning := range q.PolicyWarnings {
+		pairs = append(pairs, "Warning", warning)
+	}
 	if len(q.WithoutEffect) > 0 {
 		pairs = append(pairs, "Arguments without effect", strings.Trim(fmt.Sprintf("%q", q.WithoutEffect), "[]"))
 	}
