@@ -2,8 +2,11 @@ package amqp
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -24,6 +27,7 @@ type openChannel struct {
 	muted     atomic.Bool // the handler's frames are dropped
 	failure   atomic.Pointer[failure]
 	sentClose atomic.Bool
+	timedOut  atomic.Bool
 	consumes  atomic.Bool // the client has asked for messages
 
 	finished bool // only used by commands
@@ -258,7 +262,9 @@ func (ch *openChannel) finish() {
 		ch.fail(err, 0) // close-ok would say that the publishes are stored
 	}
 	ch.muted.Store(true)
-	c.out.awaitWritten(c.hurried) // a message without acks is settled when it is written
+	if !ch.timedOut.Load() { // a worker that hangs may never read again
+		c.out.awaitWritten(c.hurried) // a message without acks is settled when it is written
+	}
 	ch.handler.Close(c.cleanup, c.isAbandoned())
 	c.port.metrics.channels.Dec()
 	if f := ch.failure.Load(); f != nil {
@@ -285,6 +291,20 @@ func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, leas
 		b = slices.Grow(b, len(properties)+len(body)+len(body)/(out.frameMax-frame.Overhead)*frame.Overhead+contentSlack)
 		return frame.AppendContent(frame.AppendMethod(b, ch.number, m), ch.number, properties, body, out.frameMax)
 	})
+}
+
+// TimeOut implements channel.Sender. The reply begins like RabbitMQ's.
+func (ch *openChannel) TimeOut(queue, consumerTag string, limit time.Duration) {
+	c := ch.conn
+	holder := "basic.get"
+	if consumerTag != "" {
+		holder = fmt.Sprintf("consumer %.64q", consumerTag)
+	}
+	why := fmt.Sprintf("consumer timeout: %s did not ack a message of queue %.100q in vhost %.40q within %v", holder, queue, c.vhost, limit)
+	c.port.o.Refusals.Log(slog.LevelWarn, "", "AMQP channel closed: "+why, c.peer.remote)
+	ch.timedOut.Store(true)
+	ch.Fail(frame.Errorf(frame.PreconditionFailed, "delivery acknowledgement on channel %d timed out. Timeout value used: %d ms. "+
+		"Ack sooner, or raise x-consumer-timeout or the policy's consumer-timeout of queue '%s'", ch.number, limit.Milliseconds(), queue), 0)
 }
 
 // Fail implements channel.Sender. It mutes at once, so that no later confirm covers a failed publish.

@@ -99,6 +99,7 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 		Vhost: c.vhost, User: c.principal.User, Login: c.login, Rules: p.o.Node.Rules, Product: textIn(c.properties, "product"),
 		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2), BodyMax: p.o.BodyMax,
 		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
+		Blocked: c.blocked.Load,
 	}
 	c.cleanup, c.giveUp = context.WithCancel(context.Background())
 	c.shared.Flushing, c.stopFlush = context.WithCancel(c.cleanup)

@@ -3,6 +3,7 @@ package basic
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
@@ -15,6 +16,9 @@ type Queues interface {
 	LastQueue() string
 	// IsQuorum reports whether a queue was declared as a quorum queue.
 	IsQuorum(ctx context.Context, native string) bool
+	// ConsumerTimeout returns how long a message of a queue may stay unacked, or 0 for no limit. own is the
+	// argument of its consumer, or nil.
+	ConsumerTimeout(ctx context.Context, native string, own *time.Duration) time.Duration
 	// DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
 	DeclareReplyQueue(ctx context.Context) (string, error)
 }
@@ -43,7 +47,7 @@ type Channel struct {
 // NewChannel returns a channel without consumers, confirms or a transaction.
 func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 	settler := newSettler(link)
-	deliverer := newDeliverer(link, settler, &shared.late)
+	deliverer := newDeliverer(link, queues, settler, &shared.late)
 	consumers := &consumers{link: link, queues: queues, pool: &shared.credit, deliverer: deliverer, settler: settler}
 	return &Channel{
 		link: link, consumers: consumers, deliverer: deliverer, settler: settler,
@@ -198,7 +202,9 @@ func (c *Channel) Close(ctx context.Context, lost bool) {
 
 	c.settler.settleNow(c.deliverer.removeUnwritten(), giveBack)
 	held := append(c.settler.withdraw(), c.deliverer.removeAll()...)
-	if lost {
+	overdue, held := c.deliverer.splitOverdue(held)
+	c.settler.settleNow(overdue, timedOut)
+	if lost && len(overdue) == 0 {
 		var oldest []unacked
 		oldest, held = splitOldest(held)
 		c.settler.settleNow(oldest, crash)

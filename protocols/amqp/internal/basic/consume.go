@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -145,6 +146,7 @@ func (s *consumers) sourceOf(ctx context.Context, m *frame.BasicConsume) (source
 			return from, frame.Errorf(frame.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s': %s", name, from.name, s.link.Vhost, fault)
 		}
 		from.quorum = s.queues.IsQuorum(ctx, from.native)
+		from.timeout.own = declaration.OwnTimeout(m.Arguments)
 		return from, nil
 	}
 	if s.replyQueue() != "" {
@@ -160,7 +162,7 @@ func (s *consumers) sourceOf(ctx context.Context, m *frame.BasicConsume) (source
 	return sourceOf(s.link, s.queues, name)
 }
 
-// argumentFault returns an argument of a consumer that is refused, and why. The others have no effect.
+// argumentFault returns an argument of a consumer that is refused, and why.
 func argumentFault(arguments table.Table) (name, fault string) {
 	for key, value := range arguments.All() {
 		_, isInt := value.Int()

@@ -3,6 +3,7 @@ package basic
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -15,8 +16,10 @@ import (
 // also does so while the socket has no room.
 type deliverer struct {
 	link    *channel.Link
+	queues  Queues
 	settler *settler
 	allLate *lateChannels
+	opened  time.Time
 	ackNext func() // ackWritten, which as a method value would be allocated for each message
 
 	mu        sync.Mutex
@@ -31,10 +34,15 @@ type deliverer struct {
 	handBack  handBack
 	late      lateAcks
 	method    frame.BasicDeliver
+
+	// See timeout.go.
+	checksTimeouts bool
+	uncommitted    []unacked
+	overdue        uint64 // the tag that has timed out, or 0
 }
 
-func newDeliverer(link *channel.Link, settler *settler, allLate *lateChannels) *deliverer {
-	d := &deliverer{link: link, settler: settler, allLate: allLate}
+func newDeliverer(link *channel.Link, queues Queues, settler *settler, allLate *lateChannels) *deliverer {
+	d := &deliverer{link: link, queues: queues, settler: settler, allLate: allLate, opened: time.Now()}
 	d.ackNext = d.ackWritten
 	return d
 }
@@ -165,7 +173,7 @@ func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
 func (d *deliverer) send(c *consumer, n int) {
 	sent, bytes := 0, 0
 	for sent < n && !d.stopped {
-		u := unacked{tag: d.lastTag + 1, consumer: c, delivery: c.heldBack[sent], bytes: c.heldBack[sent].Size()}
+		u := unacked{tag: d.lastTag + 1, from: &c.from, consumer: c, delivery: c.heldBack[sent], bytes: c.heldBack[sent].Size()}
 		bytes += u.bytes
 		var written func()
 		if c.noAck {
@@ -194,10 +202,10 @@ func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 }
 
 // sendTaken sends the answer to a get, with the next tag.
-func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, t *client.Taken, noAck bool) {
+func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, from *source, t *client.Taken, noAck bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	u := unacked{tag: d.lastTag + 1, handle: t.Handle, bytes: len(t.Body)}
+	u := unacked{tag: d.lastTag + 1, from: from, handle: t.Handle, bytes: len(t.Body)}
 	answer.DeliveryTag = u.tag
 	var written func()
 	if noAck {
@@ -220,7 +228,9 @@ func (d *deliverer) keep(u unacked, noAck bool) {
 	if u.counted = u.consumer != nil && d.sharesPrefetch(u.consumer); u.counted {
 		d.counted++
 	}
+	u.sentAfter = time.Since(d.opened)
 	d.tags.add(u)
+	d.planTimeouts()
 }
 
 func (d *deliverer) removeUnwritten() (list []unacked) {

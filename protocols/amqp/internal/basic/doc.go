@@ -12,6 +12,7 @@
 //     and shed.go frees the memory of waiting ones when the node needs it.
 //   - settler.go acks and returns messages. get.go does so for those of basic.get. autoack.go
 //     decides when a message that was sent without acks is acked.
+//   - timeout.go closes the channel when a message stays unacked for too long.
 //   - tx.go is the transaction.
 //
 // # Order
@@ -24,6 +25,7 @@
 // # Goroutines
 //
 // A channel has none of its own. The client's callbacks and the connection's writer call into it, and
-// a short goroutine runs for a batch of confirms, of credit changes or of settles of gets. The mutexes
-// are taken in the order publisher, deliverer, settler, and then those of credit and gets.
+// a short goroutine runs for a batch of confirms, of credit changes or of settles of gets, and for a check
+// of timeouts. The mutexes are taken in the order publisher, deliverer, settler, and then those of
+// credit and gets.
 package basic

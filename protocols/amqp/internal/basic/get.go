@@ -74,7 +74,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 	answer := frame.BasicGetOk{
 		Redelivered: t.Attempt > 1, Exchange: c.Exchange, RoutingKey: c.Key, MessageCount: uint32(min(t.Remaining, math.MaxUint32)),
 	}
-	g.deliverer.sendTaken(&answer, c.Properties, t, m.NoAck)
+	g.deliverer.sendTaken(&answer, c.Properties, &from, t, m.NoAck)
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,6 +34,8 @@ func (s *sentFrames) SendContent(m frame.Method, _, _ []byte, _ *client.MessageI
 	s.list = append(s.list, m.ID().String())
 	return true
 }
+
+func (s *sentFrames) TimeOut(string, string, time.Duration) {}
 
 func (s *sentFrames) Fail(err error, _ frame.ID) { s.list = append(s.list, err.Error()) }
 

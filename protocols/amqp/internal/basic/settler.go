@@ -18,6 +18,7 @@ const (
 	reject           // it becomes a dead letter
 	requeue          // it returns, with a failure
 	crash            // the same, because its consumer was lost
+	timedOut         // the same, because its consumer has held it for too long
 	giveBack         // it returns without a failure
 	unstarted        // the same, and the client has never seen it
 )
@@ -28,6 +29,7 @@ const rejectText = "rejected by an AMQP consumer"
 var nacks = [...][]client.NackOption{
 	requeue:   {client.WithError("requeued by an AMQP consumer")},
 	crash:     {client.WithError("the connection of its AMQP consumer was lost")},
+	timedOut:  {client.WithError("its AMQP consumer did not ack it within the consumer timeout")},
 	giveBack:  {client.WithReason(client.ReasonShutdown)},
 	unstarted: {client.WithReason(client.ReasonUnstarted)},
 }

@@ -50,6 +50,8 @@ func (s *slowSocket) open() (resume func()) {
 func (s *slowSocket) Send(...frame.Method)       {}
 func (s *slowSocket) Fail(err error, _ frame.ID) { s.t.Error(err) }
 
+func (s *slowSocket) TimeOut(queue, _ string, _ time.Duration) { s.t.Error("timeout in", queue) }
+
 func (s *slowSocket) SendContent(_ frame.Method, _, body []byte, _ *client.MessageID, _ func()) bool {
 	s.bodies <- string(body)
 	return true
@@ -72,6 +74,7 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 		b, socket := budget.New(budget.Options{}), &slowSocket{t: t, bodies: make(chan string, 2*count)}
 		link := &channel.Link{Sender: socket, Connection: &channel.Connection{
 			Context: ctx, Flushing: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}), Socket: socket,
+			Blocked: func() bool { return false },
 		}}
 		ch := basic.NewChannel(link, new(basic.Shared), declare.NewChannel(link, declare.NewShared(link.Connection)))
 		require.NoError(t, ch.Handle(ctx, &frame.BasicConsume{Queue: queue, NoAck: noAck}))

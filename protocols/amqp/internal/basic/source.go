@@ -15,6 +15,8 @@ type source struct {
 	name   string // as the client knows it
 	native string
 	quorum bool // its messages get x-delivery-count
+
+	timeout ackTimeout
 }
 
 // sourceOf returns the queue that a method names. The empty name means the one that was declared last.

@@ -3,6 +3,7 @@ package basic
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 )
@@ -10,14 +11,19 @@ import (
 // unacked is a message that the channel has sent and whose lease it holds.
 type unacked struct {
 	tag      uint64
+	from     *source
 	consumer *consumer        // nil for a get
 	delivery *client.Delivery // of a consumer
 	handle   client.Handle    // of a get
 	bytes    int              // its size, which it takes from the credit of its consumer
 
+	sentAfter time.Duration // since its channel was opened
+
 	counted    bool // against the prefetch of the channel
 	ackMayWait bool // see autoack.go
 }
+
+func compareTags(a, b unacked) int { return cmp.Compare(a.tag, b.tag) }
 
 func (u *unacked) isHole() bool { return u.delivery == nil && u.handle == "" }
 
@@ -78,5 +84,5 @@ func (t *tagTable) closeHoles() {
 func (t *tagTable) restore(list []unacked) {
 	t.closeHoles()
 	t.list = append(t.list, list...)
-	slices.SortFunc(t.list, func(a, b unacked) int { return cmp.Compare(a.tag, b.tag) })
+	slices.SortFunc(t.list, compareTags)
 }

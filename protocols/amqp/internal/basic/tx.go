@@ -53,6 +53,7 @@ func (t *transaction) publish(route *client.Route, mandatory bool) error {
 
 func (t *transaction) settle(list []unacked, how action) error {
 	t.settles = append(t.settles, list...)
+	t.deliverer.setUncommitted(t.settles)
 	for i := range list {
 		how.addTo(t.open(), &list[i])
 	}
@@ -81,6 +82,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	t.link.Inflow.Add(0, -t.budgeted) // the client has done its part
 	defer t.link.Inflow.Add(-t.budgeted, 0)
 	t.budgeted = 0
+	t.deliverer.setUncommitted(nil)
 	lowerCredit(ctx, t.settles) // if the commit fails, the channel closes
 	result, err := t.open().Commit(ctx)
 	if err != nil {
@@ -124,6 +126,7 @@ func (t *transaction) rollback() error {
 		return errNoTransaction
 	}
 	t.deliverer.restore(t.settles)
+	t.deliverer.setUncommitted(nil)
 	t.reset()
 	return nil
 }

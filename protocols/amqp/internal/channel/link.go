@@ -10,6 +10,7 @@ package channel
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -39,6 +40,8 @@ type Connection struct {
 	Product string
 	// CancelNotify reports whether the client understands a basic.cancel from the server.
 	CancelNotify bool
+	// Blocked reports whether the client's publishes wait, and with them all frames that it sends later.
+	Blocked func() bool
 	// MessageMax is the size of the largest message with its properties, and BodyMax the node's --message-max.
 	MessageMax, BodyMax int
 	Budget              *budget.Budget // of the node
@@ -100,4 +103,7 @@ type Sender interface {
 	// Fail closes the channel, or the connection if ErrorOf(err) is hard. cause is the method that has
 	// failed, or 0. A handler returns its error instead. Only the first failure counts.
 	Fail(err error, cause frame.ID)
+	// TimeOut closes the channel because a message has exceeded its consumer timeout. consumerTag is "" for a
+	// get. It writes to the log, so its caller must hold no lock.
+	TimeOut(queue, consumerTag string, limit time.Duration)
 }
