@@ -25,6 +25,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // recording is a cluster with what a released build has recorded.
@@ -109,6 +110,11 @@ func (r *recording) requireLists() {
 		text, err := os.ReadFile(released(r.commit, r.store+"-"+what+"s.json"))
 		require.NoError(r.t, err)
 		was := lasting(r.t, text, nil)
+		for _, fields := range was { // machine version 6 has shortened the first pause of a breaker
+			if b, ok := fields["breaker"].(map[string]any); ok && b["open_for_ms"] == float64(api.BreakerOpenMillis) {
+				b["open_for_ms"] = float64(api.MinProbePauseMillis)
+			}
+		}
 		if len(r.newShards) > 0 {
 			for _, fields := range was {
 				delete(fields, "shard")

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,7 +48,7 @@ func TestReleasedClientSession(t *testing.T) {
 			}
 			o.start(t)
 			require.Eventually(t, func() bool { return o.machineVersion(t) == c.version }, time.Minute, 20*time.Millisecond)
-			replaySession(t, o, released(c.release, "session.txt"), c.before)
+			replaySession(t, o, released(c.release, "session.txt"), c.before, c.version)
 		})
 	}
 }
@@ -78,7 +79,7 @@ func fillLog(t *testing.T, conn net.Conn, length uint64) {
 	}
 }
 
-func replaySession(t *testing.T, o *oneNode, path string, before uint64) {
+func replaySession(t *testing.T, o *oneNode, path string, before uint64, v machine.Version) {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(o.url, "ferry://"))
 	require.NoError(t, err)
 	defer conn.Close()
@@ -111,7 +112,7 @@ func replaySession(t *testing.T, o *oneNode, path string, before uint64) {
 					answers[key] = now
 				}
 			}
-			if !extendsAnswer(answers[key], was) {
+			if !extendsAnswer(answers[key], was, v) {
 				t.Errorf("after %d frames: %s\nnow %v\nwas %v", sent, key, answers[key], was)
 			}
 			delete(answers, key)
@@ -173,15 +174,18 @@ func valueOf(b []byte) any {
 
 // extendsAnswer reports whether now is was with, at most, further elements in its arrays.
 // Times and addresses are different in each run, and sentences for people may be reworded.
-func extendsAnswer(now, was any) bool {
+func extendsAnswer(now, was any, v machine.Version) bool {
 	switch was := was.(type) {
 	case []any:
 		now, ok := now.([]any)
 		if !ok || len(now) < len(was) {
 			return false
 		}
+		if v.ProbesWithoutResults() {
+			was = withShortPause(was)
+		}
 		for i := range was {
-			if !extendsAnswer(now[i], was[i]) {
+			if !extendsAnswer(now[i], was[i], v) {
 				return false
 			}
 		}
@@ -189,7 +193,7 @@ func extendsAnswer(now, was any) bool {
 	case []byte:
 		now, ok := now.([]byte)
 		list, nested := valueOf(was).([]any)
-		return ok && (nested && extendsAnswer(valueOf(now), list) || bytes.Equal(now, was))
+		return ok && (nested && extendsAnswer(valueOf(now), list, v) || bytes.Equal(now, was))
 	case string:
 		now, ok := now.(string)
 		return ok && (now == was || isAddress(now) && isAddress(was) || isSentence(now) && isSentence(was))
@@ -198,6 +202,19 @@ func extendsAnswer(now, was any) bool {
 		return now == was || isTime(now) && isTime(was)
 	}
 	return reflect.DeepEqual(now, was)
+}
+
+// withShortPause returns the fields of a closed breaker's api.BreakerInfo with the first pause of
+// machine version 6. It returns any other array unchanged.
+func withShortPause(fields []any) []any {
+	const pause = 3 // the index of OpenMs
+	closed := []any{api.BreakerClosed, false, 0, api.BreakerOpenMillis}
+	if !extendsAnswer(fields, closed, machine.VersionFirst) {
+		return fields
+	}
+	fields = slices.Clone(fields)
+	fields[pause] = api.MinProbePauseMillis
+	return fields
 }
 
 func integers(now, was any) (n, w int64, ok bool) {
