@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -212,4 +213,31 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 		require.Len(t, numbers, 115)
 		require.IsNonDecreasing(t, numbers)
 	})
+}
+
+func TestBrokenWorkerIsShownWhileItsQueueFlows(t *testing.T) {
+	c, conn := startCluster(t)
+	ctx, node := t.Context(), c.Nodes()[0]
+	require.NoError(t, conn.CreateQueue(ctx, "mails", client.QueueSettings{Breaker: true}))
+	for name, result := range map[string]error{"mailer-1": nil, "mailer-2": errors.New("no such template")} {
+		_, err := dial(t, c, name).Consume(ctx, "mails", func(context.Context, *client.Delivery) error { return result })
+		require.NoError(t, err)
+	}
+	var producer sync.WaitGroup
+	t.Cleanup(producer.Wait)
+	producer.Go(func() {
+		for ctx.Err() == nil {
+			_, _ = conn.Publish(ctx, "mails", client.Message{}) // it fails at the end of the test
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+
+	b := startBrowser(t)
+	b.do(chromedp.EmulateViewport(1280, 1200))
+	b.open(node, "")
+	b.waitFor("#findings", "A consumer of “mails” keeps failing, and gets only probes")
+	b.open(node, "queues/mails")
+	b.waitFor("#consumers", "Its circuit breaker sends the next probe in")
+	b.waitFor("#consumers", "last error: no such template")
+	b.screenshot("broken-worker", chromedp.CaptureScreenshot())
 }
