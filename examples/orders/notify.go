@@ -16,8 +16,8 @@ func (s *service) notify() error {
 }
 
 // mail returns Downstream when the provider is down. After five such errors in a
-// row the queue's circuit breaker opens: deliveries stop, and later continue with
-// one message, then two, then four.
+// row the queue's circuit breaker opens: it delivers only a probe now and then,
+// until one is acked.
 func (s *service) mail(ctx context.Context, d *client.Delivery) error {
 	o, err := Read[Order](d.Message)
 	if err != nil {

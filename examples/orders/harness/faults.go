@@ -127,10 +127,11 @@ func (s *shop) breakMail(ctx context.Context) error {
 	return s.awaitBreaker(ctx, client.BreakerClosed)
 }
 
+// awaitBreaker takes half open for open, because the two alternate, and the first pauses are too short to see.
 func (s *shop) awaitBreaker(ctx context.Context, state client.BreakerState) error {
 	for {
 		q, err := s.conn.Queue(ctx, orders.Email)
-		if err == nil && q.Breaker.State == state {
+		if err == nil && min(q.Breaker.State, client.BreakerOpen) == state {
 			return nil
 		}
 		if err := sleep(ctx, pollTime); err != nil {

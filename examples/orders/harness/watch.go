@@ -61,7 +61,8 @@ func (s *shop) watch(ctx context.Context) {
 		if err != nil {
 			continue // the connection moves to another node
 		}
-		if now := all[orders.Email].Breaker.State; now != breaker {
+		// Open and half open alternate while the provider is down.
+		if now := all[orders.Email].Breaker.State; now != breaker && now != client.BreakerHalfOpen {
 			breaker = now
 			s.say("the circuit breaker of email is %v", now)
 		}
