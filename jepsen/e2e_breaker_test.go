@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/time/rate"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -33,9 +35,9 @@ var (
 )
 
 // breakerUnderKills tests a queue whose consumers need a service that fails. The
-// breaker opens. Then no message is delivered and no failure is counted, also after
-// a change of leader. Later the breaker lets through one, two and four probes, and
-// closes when they succeed.
+// breaker opens. Then only probes are delivered and no failure is counted, also after
+// a change of leader. A probe that is not settled does not stop the next one, and the
+// first ack closes the breaker.
 func breakerUnderKills(s *scene) {
 	// A failure that counted would dead-letter the message at once.
 	s.createQueue(breakerQueue, client.QueueSettings{
@@ -57,7 +59,7 @@ func breakerUnderKills(s *scene) {
 	require.EqualValues(s.t, len(b.sent.sent), q.Acked)
 	require.Zero(s.t, q.Dead, "failures that counted while the breaker was open")
 	require.Empty(s.t, few(b.sent.misplaced(b.good)), "worked on")
-	s.finished("%d times the breaker opened, %d times it tried in vain, %d messages all done in the end",
+	s.finished("%d times the breaker opened, %d probes failed, %d messages all done in the end",
 		cycles, b.vain, len(b.good))
 }
 
@@ -89,8 +91,9 @@ type broken struct {
 	*scene
 	calls chan call
 	sent  *ledger
-	good  []string // successful calls
-	vain  int      // times that the breaker probed before another node led
+	good  []string    // successful calls
+	vain  uint64      // probes that failed
+	down  atomic.Bool // calls fail at once
 }
 
 // call is a message that a handler processes until the test ends the call.
@@ -100,6 +103,9 @@ type call struct {
 }
 
 func (b *broken) handle(ctx context.Context, d *client.Delivery) error {
+	if b.down.Load() {
+		return client.Downstream(errProvider)
+	}
 	end := make(chan error, 1)
 	b.calls <- call{string(d.Body), end} // has room for all handlers
 	select {
@@ -151,7 +157,8 @@ func (b *broken) trip() {
 	for range breakerTrips {
 		b.next().end <- client.Downstream(errProvider)
 	}
-	b.await(func() bool { return b.state() == client.BreakerOpen }, "the breaker to open")
+	b.await(func() bool { return b.state() != client.BreakerClosed }, "the breaker to open")
+	b.down.Store(true)
 	b.await(func() bool {
 		for {
 			select {
@@ -166,41 +173,47 @@ func (b *broken) trip() {
 	b.publish(breakerMore)
 }
 
-// stayOpen checks the open breaker until another node leads. If the breaker probes
-// the service before that, the probe fails and stayOpen waits for the next leader.
+// stayOpen checks the breaker until another node leads, and a pause was seen after that. All probes fail.
 func (b *broken) stayOpen() {
 	b.t.Helper()
-	before := b.failovers()
+	before, began := b.failovers(), time.Now()
+	first := b.queue(breakerQueue)
+	var probes uint64
 	b.await(func() bool {
-		calls, since := len(b.calls), b.failovers()
-		if b.watch(calls) {
-			return since > before
-		}
-		c := b.next()
-		b.vain++
-		c.end <- client.Downstream(errProvider)
-		b.await(func() bool { return b.state() == client.BreakerOpen }, "the breaker to open again")
-		before = b.failovers()
-		return false
+		since := b.failovers()
+		q := b.queue(breakerQueue)
+		require.NotEqual(b.t, client.BreakerClosed, q.Breaker.State, "no message was acked")
+		probes = q.Delivered - first.Delivered
+		require.LessOrEqual(b.t, probes, probesWithin(time.Since(began), first.Breaker.OpenFor), "delivered while the breaker was open")
+		return b.watch(q) && since > before
 	}, "an open breaker to outlast its leader")
+	b.vain += probes
 }
 
-// watch checks the queue while the breaker is open. It returns false if the breaker
-// was not open at the beginning or the end of the check. calls is the number of
-// calls before the check.
-func (b *broken) watch(calls int) (open bool) {
+// probesWithin returns the most probes that fit into a time: one at once, and one after each pause.
+func probesWithin(d, firstPause time.Duration) uint64 {
+	n := uint64(1)
+	for pause := firstPause; pause <= d; n++ {
+		d -= pause
+		pause = time.Duration(api.NextProbePause(uint32(pause.Milliseconds()), false)) * time.Millisecond
+	}
+	return n
+}
+
+// watch checks the queue during a pause of the breaker. It returns false if the pause did not
+// last from the status first until the end of the check, or a probe was still leased.
+func (b *broken) watch(first client.QueueInfo) (open bool) {
 	b.t.Helper()
-	first := b.queue(breakerQueue)
 	why := b.why()
 	var there []client.BrowsedMessage
 	for m, err := range b.admin.Browse(b.ctx, breakerQueue, client.Filter{}) {
 		require.NoError(b.t, err)
 		there = append(there, m)
 	}
-	if b.state() != client.BreakerOpen || first.Breaker.State != client.BreakerOpen {
+	last := b.queue(breakerQueue)
+	if first.Breaker.State != client.BreakerOpen || last.Breaker.State != client.BreakerOpen || first.Leased > 0 || last.Delivered != first.Delivered {
 		return false
 	}
-	require.Zero(b.t, calls, "delivered while the breaker was open")
 	require.Equal(b.t, len(b.sent.sent)-len(b.good), len(there), "messages that are there")
 	for _, m := range there {
 		require.Equal(b.t, client.Ready, m.State, "%s is %s", m.ID, m.State)
@@ -225,23 +238,19 @@ func (b *broken) why() (kinds []string) {
 	return kinds
 }
 
-// repair makes the service work again. The probes of each round succeed, then the breaker
-// closes, and the remaining messages are processed.
+// repair makes the service work again. The first probe hangs and the second succeeds. Then the
+// breaker is closed, and the remaining messages are processed.
 func (b *broken) repair() {
 	b.t.Helper()
-	for _, round := range [...]int{1, 2, 4} {
-		var probes []call
-		for range round {
-			probes = append(probes, b.next())
-		}
-		q := b.queue(breakerQueue)
-		require.Equal(b.t, client.BreakerHalfOpen, q.Breaker.State)
-		require.EqualValues(b.t, round, q.Leased, "probes at a time")
-		require.Empty(b.t, b.calls, "beyond the probes")
-		for _, c := range probes {
-			b.succeed(c)
-		}
-	}
+	b.down.Store(false)
+	hung, second := b.next(), b.next()
+	q := b.queue(breakerQueue)
+	require.NotEqual(b.t, client.BreakerClosed, q.Breaker.State)
+	// Each round may double the one before, and a third may follow the second after a short pause.
+	require.LessOrEqual(b.t, q.Leased, uint64(1+2+4), "the probes of three rounds")
+	b.succeed(second)
+	b.await(func() bool { return b.state() == client.BreakerClosed }, "one ack to close the breaker")
+	b.succeed(hung)
 	b.await(func() bool {
 		for {
 			select {

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -106,11 +107,19 @@ const (
 
 	throttleShut = 300 * time.Millisecond // how long the breaker stays open
 	throttleOpen = 500 * time.Millisecond // pause between two openings
+
+	// Every fourth of these pauses begins with an outage. It opens the breakers of the queue and its consumers
+	// in every machine version. Before version 6 the breaker then stays open until the next closing by hand.
+	throttleOutageEvery = 4
+	throttleOutage      = 200 * time.Millisecond
 )
 
 // Throttle has a queue with a rate limit, and one with a circuit breaker, which opens
 // automatically and by an operator.
-type Throttle struct{ *crew }
+type Throttle struct {
+	*crew
+	down atomic.Bool // all attempts in the queue with the breaker fail
+}
 
 func (w *Throttle) Name() string { return "brakes" }
 
@@ -139,19 +148,24 @@ func (w *Throttle) Run(ctx context.Context, e *Env) error {
 		})
 	}
 	w.startProducer(ctx, 1, func(p *producer) {
-		for sleep(ctx, throttleOpen) {
+		for i := 1; sleep(ctx, throttleOpen); i++ {
 			w.check(p.OpenBreaker(context.WithoutCancel(ctx), throttleBreaker))
 			sleep(ctx, throttleShut)
+			w.down.Store(i%throttleOutageEvery == 0)
 			w.check(p.CloseBreaker(context.WithoutCancel(ctx), throttleBreaker))
+			if w.down.Load() {
+				sleep(ctx, throttleOutage)
+				w.down.Store(false)
+			}
 		}
 	})
 	w.producing.Wait()
 	return w.err()
 }
 
-// work nacks some messages with the reason "downstream".
+// work nacks some messages with the reason "downstream", and all during an outage.
 func (w *Throttle) work(d *Delivery) {
-	if d.base.Attempt == 1 && w.randOf(d).IntN(8) == 0 {
+	if w.down.Load() || (d.base.Attempt == 1 && w.randOf(d).IntN(8) == 0) {
 		w.check(d.Nack(context.Background(), client.ReasonDownstream), client.ErrLeaseLost)
 		return
 	}
