@@ -30,30 +30,32 @@ func loopReasons(sh *shard, queue string) []transport.ExplainReason {
 		running  bool
 		options  api.QueueOptions
 		policies *access.Extras
+		version  command.Version
 	)
 	sh.group.View(func(s fsm.View) {
 		id, _ := s.QueueID(queue)
 		loop, running = s.RequeueLoop(id, now)
 		options, _ = s.QueueOptions(queue)
-		if s.Version() >= command.VersionEnforcedPolicies {
+		version = s.Version()
+		if version >= command.VersionEnforcedPolicies {
 			policies = s.Access().Rules.Extras()
 		}
 	})
 	if !running {
 		return nil
 	}
-	advice, end := loopAdvice(loop.Remedy, queue, &options, policies) // matches patterns, which is too slow for a View
+	advice, end := loopAdvice(loop.Remedy, queue, &options, policies, version) // matches patterns, which is too slow for a View
 	return []transport.ExplainReason{{
 		Kind: api.ExplainRequeueLoop, Name: loop.ID.Text(),
 		Text: fmt.Sprintf("messages are requeued in a loop: one was delivered %d times", loop.Deliveries) + loopLine + advice + loopLine + end.String(),
 	}}
 }
 
-func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *access.Extras) (string, *remedy.Command) {
+func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *access.Extras, v command.Version) (string, *remedy.Command) {
 	switch r {
 	case fsm.LoopNeedsBackoff:
 		return "Consumers nack them or crash. Add backoff; messages beyond a failure limit become dead letters:",
-			policy.ProtectCommand(policies, queue, policy.LabelMap(o.Labels))
+			policy.ProtectCommand(policies, int(v), queue, policy.LabelMap(o.Labels))
 	case fsm.LoopNeedsLimit:
 		limit := remedy.Ferry("queue update", queue).Flag("--failure-limit", "10")
 		if o.Rules.DropDeadLetters {
@@ -68,6 +70,6 @@ func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *a
 // hidePolicy replaces the command that sets an operator policy, unless the user may run it.
 func hidePolicy(r rights, queue string, y *transport.ExplainReason) {
 	if before, _, found := strings.Cut(y.Text, loopLine+"ferry policy "); found && y.Kind == api.ExplainRequeueLoop && !r.may(access.Admin, "") {
-		y.Text = before + loopLine + policy.ProtectCommand(nil, queue, nil).String()
+		y.Text = before + loopLine + policy.ProtectCommand(nil, 0, queue, nil).String()
 	}
 }

@@ -25,16 +25,14 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 	var set access.Extras
 	change(&set)
 	change(&x)
-	var dropping []string
+	var dropping Tally
 	var failed error
 	err = Updates(ctx, conn, &x, &x, &set, v.Prefix(), v.Has, func(u *Update) {
 		if len(u.flags) == 0 || failed != nil {
 			return
 		}
 		name := vhost.Original(u.Native, u.Queue.Labels)
-		if u.was.Rules.DeadLetterRoute.Set && u.Queue.DeadLetterRoute == nil && u.Queue.DropDeadLetters {
-			dropping = append(dropping, name)
-		}
+		dropping.AddDropping(u, &u.Queue.QueueOptions)
 		_, limited := PolicyOf(u.Queue.Labels).Settings.Get("failure-limit")
 		if !limited && slices.Contains(u.flags, "failure-limit") && u.Queue.DeadLetterRoute != nil && policy.ReadLabels(u.Native, u.Queue.Labels).Type == policy.Quorum {
 			if letters, err := conn.Queue(ctx, u.was.DeadLetter); err != nil || letters.Ready > 0 { // in doubt, warn
@@ -49,11 +47,51 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 			failed = err
 		}
 	})
-	if len(dropping) > 0 {
-		losses = append(losses, fmt.Sprintf("%s, such as %q, will have no dead-letter exchange, and delete rejected and expired messages",
-			api.Count(len(dropping), "queue"), dropping[0]))
+	return append(losses, dropping.Warnings()...), cmp.Or(err, failed)
+}
+
+// Tally makes one warning for all queues that a change affects in the same way. The zero value is empty.
+type Tally struct {
+	byText map[string]tallied
+}
+
+type tallied struct {
+	queues  int
+	example string
+}
+
+// add counts a queue. The text continues a sentence about several queues.
+func (t *Tally) add(queue, text string) {
+	if t.byText == nil {
+		t.byText = map[string]tallied{}
 	}
-	return losses, cmp.Or(err, failed)
+	had := t.byText[text]
+	t.byText[text] = tallied{had.queues + 1, cmp.Or(had.example, queue)}
+}
+
+// AddDropping counts the queue of an update if it has kept or routed its dead letters, and deletes them with the
+// options next. These are the update's own, unless a file defines the queue too.
+func (t *Tally) AddDropping(u *Update, next *client.QueueOptions) {
+	drops := func(o *client.QueueOptions) bool {
+		return o.DropDeadLetters && o.DeadLetterRoute == nil && o.DeadLetterTarget == ""
+	}
+	if !drops(&u.Queue.QueueOptions) || !drops(next) {
+		return
+	}
+	switch name := vhost.Original(u.Native, u.Queue.Labels); {
+	case u.was.Rules.DeadLetterRoute.Set:
+		t.add(name, "will have no dead-letter exchange, and delete rejected and expired messages")
+	case !u.was.Rules.DropDeadLetters:
+		t.add(name, `will delete the rejected and overflowed messages from now on: to go on keeping them, give a policy the key "drop-dead-letters":false`)
+	}
+}
+
+// Warnings returns a sentence for each text.
+func (t *Tally) Warnings() (all []string) {
+	for _, text := range slices.Sorted(maps.Keys(t.byText)) {
+		all = append(all, fmt.Sprintf("%s, such as %q, %s", api.Count(t.byText[text].queues, "queue"), t.byText[text].example, text))
+	}
+	return all
 }
 
 // Overlaps describes the queues in which p would displace another policy. If p has policy.SettingKeys, it also
@@ -79,7 +117,7 @@ func OverlapsIn(ctx context.Context, conn *client.Conn, before access.Extras, p 
 	before.Policies = slices.DeleteFunc(before.Policies, func(o access.Policy) bool { return o.Operator != p.Operator })
 	after, alone := before.Clone(), access.Extras{Vhosts: before.Vhosts, Policies: []access.Policy{p}}
 	after.SetPolicy(p)
-	counts, examples := map[string]int{}, map[string]string{}
+	var overlaps Tally
 	for q, err := range conn.Queues(ctx, v.Prefix()) {
 		var labels map[string]string
 		if err == nil && q.DeadLetter != "" && v.Has(q.Name) {
@@ -103,12 +141,7 @@ func OverlapsIn(ctx context.Context, conn *client.Conn, before access.Extras, p 
 		default:
 			continue
 		}
-		counts[text]++
-		examples[text] = cmp.Or(examples[text], vhost.Original(q.Name, labels))
+		overlaps.add(vhost.Original(q.Name, labels), text+", because only one counts for a queue: to have both, "+advice)
 	}
-	for _, text := range slices.Sorted(maps.Keys(counts)) {
-		warnings = append(warnings, fmt.Sprintf("%s, such as %q, %s, because only one counts for a queue: to have both, %s",
-			api.Count(counts[text], "queue"), examples[text], text, advice))
-	}
-	return warnings, nil
+	return overlaps.Warnings(), nil
 }

@@ -12,15 +12,20 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// protection is the definition that ProtectCommand advises. It has no circuit breaker: the poison messages that
-// cause most loops would open it, fail as its probes, and hold up all other messages.
-var protection = table.Table{}.With("retry", table.Text("exponential")).With("failure-limit", table.Int(10))
+// Protection is the definition of the policy "protect", in advice, help texts and the manual. It has one form,
+// because a policy replaces the one with its name.
+var Protection = table.Table{}.With("retry", table.Text("exponential")).With("failure-limit", table.Int(10)).
+	With("breaker", table.Bool(true)).With("drop-dead-letters", table.Bool(false))
 
-// ProtectCommand returns the command that gives a queue backoff and a failure limit. It
+// breakerVersion is the first machine version whose breaker is advised. In older ones the poison messages that
+// cause most loops open it, fail as its probes, and hold up all other messages.
+const breakerVersion = 6
+
+// ProtectCommand returns the command that gives a queue the keys of Protection that suit a machine version. It
 // displaces no policy: it extends the queue's operator policy, or adds one below all others of the vhost.
-// Where a policy would not help, or x is nil, it updates the one queue. It matches patterns, so it is not for
-// the state machine.
-func ProtectCommand(x *access.Extras, native string, labels map[string]string) *remedy.Command {
+// Where a policy would not help, or x is nil, it gives the one queue backoff. It matches patterns, so it is not
+// for the state machine.
+func ProtectCommand(x *access.Extras, version int, native string, labels map[string]string) *remedy.Command {
 	update := remedy.Ferry("queue update", native).Flag("--retry", "exponential")
 	if d := ReadLabels(native, labels); x == nil || d.Type == "" || d.Name == "" {
 		return update
@@ -31,7 +36,11 @@ func ProtectCommand(x *access.Extras, native string, labels map[string]string) *
 	if _, decided := definition.Get("retry"); decided || err != nil || !remedy.Fits(p.Pattern) {
 		return update
 	}
-	for key, value := range protection.All() {
+	advised := Protection
+	if version < breakerVersion {
+		advised = advised.Without("breaker")
+	}
+	for key, value := range advised.All() {
 		if _, has := definition.Get(string(key)); !has {
 			definition = definition.With(string(key), value)
 		}

@@ -71,6 +71,9 @@ func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
 	require.NoError(t, err)
 	x.ok("publish q a", "publish q b", "publish q c")
 	for _, step := range [][2]string{
+		{`set keep q {"drop-dead-letters":false}`, `^$`},
+		{`set keep q {"breaker":true}`, `"q", will delete the rejected .*"drop-dead-letters":false`},
+		{`set keep q {"drop-dead-letters":false}`, `^$`},
 		{`set keep q {"dead-letter-exchange":"x"}`, `^$`},
 		{`set high q {"max-length":9} --priority 2`, `"q", will have no dead-letter exchange`},
 		{`set low q {"max-length":1} --priority 1`, `^$`},

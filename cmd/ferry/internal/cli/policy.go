@@ -45,7 +45,7 @@ func policyGroup(a *app) *cobra.Command {
 			"whose names match, now and later. Lower limits can delete messages. `ferry export` lists all policies.\n" +
 			"Besides RabbitMQ's keys, it takes these settings of `ferry queue update`:\n" + strings.Join(policy.SettingKeys, ", ") + ".",
 		Example: `  ferry policy set keep '^jobs' '{"dead-letter-exchange": "failed"}' --vhost /shop
-  ferry policy set protect '.*' '{"retry":"exponential","failure-limit":10}' --operator`,
+  ferry policy set protect '.*' '` + policy.Protection.String() + `' --operator`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p.Name, p.Pattern, p.Definition = args[0], args[1], []byte(args[2])
 			if err := declaration.CheckPolicy(p); err != nil {

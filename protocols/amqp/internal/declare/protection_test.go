@@ -150,6 +150,31 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 	}
 }
 
+func TestAFileWarnsIfAReplacedPolicyStopsKeepingMessages(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	run(t, n.Channel(), queue("kept", durable), queue("routed", durable))
+	const (
+		kept   = `{name: a, pattern: kept, definition: {drop-dead-letters: false}}`
+		routed = `{name: b, pattern: routed, definition: {dead-letter-exchange: amq.fanout}}`
+	)
+	applyFile(t, n, "policies: ["+kept+", "+routed+"]")
+	for file, want := range map[string]string{
+		`policies: [{name: a, pattern: kept, definition: {breaker: true}}]`:                           `1 queue, such as "kept", will delete the rejected`,
+		`policies: [{name: b, pattern: routed}]`:                                                      `1 queue, such as "routed", will have no dead-letter exchange`,
+		`policies: [{name: b, pattern: routed, definition: {drop-dead-letters: false}}]`:              `^$`,
+		`policies: [{name: a, pattern: kept, definition: {drop-dead-letters: false, breaker: true}}]`: `^$`,
+		`{policies: [{name: a, pattern: kept}], queues: [{name: kept, dead-letter-to: routed}]}`:      `^$`,
+	} {
+		d, err := definitions.Read("f", []byte(file))
+		require.NoError(t, err)
+		result, err := definitions.Apply(t.Context(), n.Conn, d, definitions.Options{DryRun: true})
+		require.NoError(t, err)
+		assert.Regexp(t, want, strings.Join(result.Losses, "\n"), file)
+		assert.Subset(t, result.Notes, result.Losses)
+	}
+}
+
 func TestAFileWarnsOfThePolicyThatItDisplaces(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
