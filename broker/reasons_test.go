@@ -30,6 +30,7 @@ func TestReasonsAreSentences(t *testing.T) {
 		{fsm.ExplainedCause{Kind: api.ExplainBreakerProbing, Count: 1}, "the circuit breaker is half-open and tests 1 message"},
 		{fsm.ExplainedCause{Kind: api.ExplainScheduled, Count: 2}, "2 messages scheduled for later"},
 		{fsm.ExplainedCause{Kind: api.ExplainRetrying, Count: 11}, "11 messages waiting for the next attempt"},
+		{fsm.ExplainedCause{Kind: api.ExplainAwaitsRetry, Count: 3}, "3 messages must wait for the retry of a failed message, because the queue keeps its order (--wait-for-retry)"},
 		{fsm.ExplainedCause{Kind: api.ExplainUnreadable, Count: 2, Note: "node n1 cannot read it"},
 			"2 messages cannot be delivered: node n1 cannot read it. Start the nodes that are down; ferry doctor --data DIR shows the damage of a stopped node"},
 		{fsm.ExplainedCause{Kind: api.ExplainMissed, Count: 1, Name: "t"}, "the subscription missed 1 message of topic t"},

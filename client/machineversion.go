@@ -17,6 +17,9 @@ const versionDoors = 3
 // versionMinAge is the first machine version with QueueOptions.MinAge.
 const versionMinAge = 4
 
+// versionWaitForRetry is the first machine version with QueueOptions.WaitForRetry.
+const versionWaitForRetry = 6
+
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 

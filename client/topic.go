@@ -27,9 +27,9 @@ type Subscription struct {
 	// example with Close. After a session has expired, the program must subscribe again.
 	Session  bool
 	Settings QueueSettings
-	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge and
-	// DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3, MinAge 4. An existing
-	// subscription that lacks one of them counts as one with other settings.
+	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge,
+	// WaitForRetry and DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3, MinAge 4,
+	// and WaitForRetry 6. An existing subscription that lacks one of them counts as one with other settings.
 	Rules QueueRules
 }
 

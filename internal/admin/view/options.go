@@ -21,6 +21,7 @@ type Options struct {
 	Unique             bool    `json:"unique,omitempty"`
 	UniqueReplace      bool    `json:"unique_replace,omitempty"`
 	MinAgeMillis       uint64  `json:"min_age_ms,omitempty"`
+	WaitForRetry       bool    `json:"wait_for_retry,omitempty"`
 }
 
 func optionsOf(q *client.QueueInfo) Options {
@@ -31,6 +32,7 @@ func optionsOf(q *client.QueueInfo) Options {
 		RefuseWhenFull: r.RefuseWhenFull, MaxPriority: optional(r.MaxPriority.Set, r.MaxPriority.Max), DropDeadLetters: r.DropDeadLetters,
 		DeadLetterExchange: optional(route.Set, route.Exchange), DeadLetterKey: optional(route.HasKey, route.Key),
 		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace, MinAgeMillis: r.MinAgeMs,
+		WaitForRetry: r.WaitForRetry,
 	}
 }
 
