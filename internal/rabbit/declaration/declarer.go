@@ -130,8 +130,8 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 			return info, false, err
 		}
 	}
-	info = client.QueueInfo{Name: q.Native, Settings: s, Rules: o.Rules()}
-	if creation, err := c.createInShard(ctx, &info, o); err != nil || creation != client.Created {
+	info = client.QueueInfo{Name: q.Native, Settings: s}
+	if creation, err := c.createWithOrder(ctx, &info, o, choice); err != nil || creation != client.Created {
 		return info, false, err
 	}
 	return info, true, c.catchUp(ctx, x, func(x *access.Extras) (*Update, error) {
@@ -143,13 +143,34 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		options := stored.optionsIn(q.Vhost)
 		now.Rules.DeadLetterRoute = options.Rules().DeadLetterRoute // the user may not see that of a policy
 		now.DeadLetterOwner = ""                                    // the state machine replaces an owner who has left
-		return queueUpdate(x, x, &now.QueueInfo, now.Labels)
+		version, err := MachineVersion(ctx, c.Conn)
+		if err != nil {
+			return nil, err
+		}
+		return queueUpdate(x, x, &now.QueueInfo, now.Labels, version)
 	})
+}
+
+// createWithOrder is like createInShard, and adds wait-for-retry if the policy gives it and the cluster supports it.
+func (c Declarer) createWithOrder(ctx context.Context, q *client.QueueInfo, o client.QueueOptions, choice policy.Choice) (client.Creation, error) {
+	if q.Settings.Exclusive && len(choice.Settings) > 0 {
+		version, err := MachineVersion(ctx, c.Conn)
+		if err != nil {
+			return 0, err
+		}
+		next, _ := ChangePolicy(q.Name, settings.Queue{QueueSettings: q.Settings, QueueOptions: o}, choice, version)
+		// The shard of the queue may raise its version later than the shard "main".
+		if creation, err := c.createInShard(ctx, q, next.QueueOptions); !errors.Is(err, client.ErrUnsupported) {
+			return creation, err
+		}
+	}
+	return c.createInShard(ctx, q, o)
 }
 
 // createInShard creates a queue in memory only if an operator has assigned its name to a memory shard. The flag
 // durable has no say: many libraries leave it off by default, and others always set it.
 func (c Declarer) createInShard(ctx context.Context, q *client.QueueInfo, o client.QueueOptions) (creation client.Creation, err error) {
+	q.Rules = o.Rules()
 	for range 2 { // the first attempt may miss a new assignment
 		q.Settings.Durability = c.Conn.AssignedDurability(ctx, q.Name)
 		if creation, err = c.Conn.CreateQueueWithOptions(ctx, q.Name, q.Settings, o); !errors.Is(err, client.ErrOtherDurability) {

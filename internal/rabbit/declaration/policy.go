@@ -88,7 +88,7 @@ func (d Declaration) nested(field string) table.Table {
 }
 
 func (d Declaration) withoutPolicy() Declaration {
-	return Declaration{d.entries.Without(fieldSettings, fieldPolicy, fieldOperator, fieldDefinition)}
+	return Declaration{d.entries.Without(fieldWaits, fieldSettings, fieldPolicy, fieldOperator, fieldDefinition)}
 }
 
 // WithPolicy returns the declaration of a queue with another policy.
@@ -146,9 +146,13 @@ var routeFlags = []string{settings.Target.Flag, settings.Exchange.Flag, settings
 // that this names. A dead-letter exchange from an argument stays as it is, with its key: an administrator
 // who set it again would lend it their rights. So does a target or exchange from an update of the queue.
 // policy.SettingKeys replace no value from such an update, which their removal could not bring back.
-func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.Queue, flags []string) {
+// version is the machine version of the cluster.
+func ChangePolicy(native string, q settings.Queue, c policy.Choice, version int) (_ settings.Queue, flags []string) {
 	d, _ := inLabels(q.Labels)
 	next, v := d.WithPolicy(c), vhost.Of(native)
+	if q.Exclusive && (version >= waitForRetryVersion || d.flag(fieldWaits)) {
+		next = next.withOrder()
+	}
 	if next.entries.String() == d.entries.String() {
 		return q, nil
 	}

@@ -78,6 +78,20 @@ func (d Declaration) withSettings(q settings.Queue) settings.Queue {
 	return next
 }
 
+// waitForRetryVersion is the first machine version with the setting wait-for-retry.
+const waitForRetryVersion = 6
+
+// withOrder returns the declaration of an exclusive queue. If the key retry of its policy delays failed messages,
+// the queue waits for them. A delayed retry lets other messages pass, as in RabbitMQ.
+//
+// The field is the first of the label, and is no key. So a client of 0.5.0 leaves it as it is, and need not be refused.
+func (d Declaration) withOrder() Declaration {
+	if d.retry().Kind == client.RetryImmediate && d.Settings().Retry.Kind != client.RetryImmediate {
+		d.entries = slices.Concat(table.Table{}.With(fieldWaits, table.Bool(true)), d.entries)
+	}
+	return d
+}
+
 // FromPolicy returns the flags of the settings that a queue has from its policies.
 func FromPolicy(info *client.QueueInfo, labels map[string]string) (flags []string) {
 	d, _ := inLabels(labels)

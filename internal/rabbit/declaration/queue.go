@@ -238,6 +238,7 @@ func (d Declaration) optionsIn(v vhost.Name) client.QueueOptions {
 		RefuseWhenFull:  d.is(argOverflow, rejectPublish),
 		MaxPriority:     new(uint8(priority)),
 		DropDeadLetters: true,
+		WaitForRetry:    d.flag(fieldWaits),
 	}
 	if !hasPriority && d.is(argQueueType, typeQuorum) && !d.flag(fieldUnlimited) { // those of RabbitMQ 3 ignore priorities
 		o.MaxPriority = nil // the native priorities are those of RabbitMQ 4.3

@@ -117,11 +117,15 @@ func Updates(ctx context.Context, conn *client.Conn, before, x, set *access.Extr
 		}
 		return cmp.Or(err, ctx.Err())
 	}
+	version, err := MachineVersion(ctx, conn)
+	if err != nil {
+		return err
+	}
 	for q, err := range conn.Queues(ctx, prefix) {
 		if err == nil && q.DeadLetter != "" && wanted(q.Name) {
 			var labels map[string]string
 			if labels, err = LabelsOf(ctx, conn, &q); err == nil {
-				err = add(queueUpdate(x, set, &q, labels))
+				err = add(queueUpdate(x, set, &q, labels, version))
 			}
 		}
 		if err != nil {
@@ -140,7 +144,7 @@ func Updates(ctx context.Context, conn *client.Conn, before, x, set *access.Extr
 }
 
 // queueUpdate returns nil if a queue has its policy.
-func queueUpdate(x, set *access.Extras, info *client.QueueInfo, labels map[string]string) (*Update, error) {
+func queueUpdate(x, set *access.Extras, info *client.QueueInfo, labels map[string]string, version int) (*Update, error) {
 	c, err := policy.ForLabels(x, info.Name, labels, false)
 	if err != nil {
 		return nil, errPolicy(KindQueue, info.Name, labels, err)
@@ -150,7 +154,7 @@ func queueUpdate(x, set *access.Extras, info *client.QueueInfo, labels map[strin
 	if name := labels[vhost.NameLabel]; name != "" { // the broker needs both labels to find the policy
 		q.Labels[vhost.NameLabel] = name
 	}
-	next, flags := ChangePolicy(info.Name, q, c)
+	next, flags := ChangePolicy(info.Name, q, c, version)
 	if c.Operator != "" {
 		if c.Operator != PolicyOf(labels).Operator {
 			set = x
