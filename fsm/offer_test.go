@@ -73,12 +73,16 @@ func (x *offerRun) step() {
 
 func TestOfferIsWhatATakeGets(t *testing.T) {
 	offered, heldBack := 0, 0
-	for seed := range uint64(200) {
+	for seed := range uint64(300) {
 		x := &offerRun{t: t, s: newState(1), rng: rand.New(rand.NewPCG(seed, 0))}
 		settings := x.feed().settings()
 		settings.Exclusive, settings.MaxMessages, settings.MaxBytes = seed%5 == 0, 0, 0
 		x.apply(&command.SetVersion{Version: command.VersionDoors}, &command.Open{Session: sessionID("a")},
 			&command.Attach{Session: sessionID("a"), Epoch: 1, Node: "n"}, &command.QueueCreate{OpHeader: x.header(), Queue: "q", Settings: settings})
+		if seed >= 200 && settings.Exclusive {
+			waits := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{WaitForRetry: true}}}
+			x.apply(&command.SetVersion{Version: command.VersionWaitForRetry}, &command.QueueOptions{OpHeader: x.header(), Queue: "q", Change: waits})
+		}
 		id, created := x.s.QueueID("q")
 		for i := 0; i < 150 && created; i++ {
 			if x.step(); x.rng.IntN(4) > 0 {
