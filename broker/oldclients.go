@@ -169,7 +169,7 @@ func (c *conn) checkOldPolicies(rules *access.Rules, m *transport.Control) error
 			continue
 		}
 		for _, p := range policies {
-			definition, _ := table.FromJSON(p.Definition) // an invalid one has no keys
+			definition, _ := policy.InForce(p) // an invalid one has no keys
 			for _, key := range gap.policyKeys() {
 				if hasKey(definition, key) {
 					return errOldClient(fmt.Sprintf("the key %q of policy %q in vhost %q", key, p.Name, v))

@@ -75,11 +75,20 @@ func TestAKeyIsGuardedFromItsVersionOnAgainstOlderClients(t *testing.T) {
 				require.Equal(t, tc.want, change(old, erase), "%s: %v", queue, tc)
 				require.Equal(t, api.CodeOK, change(current, erase), "%s: %v", queue, tc)
 			}
-			require.Equal(t, api.CodeOK, current.setPolicy("a", "p", `{"`+tc.key+`":5}`))
+			stored := policy.ToStore(access.Policy{Definition: []byte(`{"` + tc.key + `":5}`)}, int(tc.active))
+			require.Equal(t, api.CodeOK, current.setPolicy("a", "p", string(stored.Definition)))
 			require.Equal(t, api.CodeOK, old.setPolicy("b", "p", `{}`), tc)
 			require.Equal(t, tc.want, old.setPolicy("a", "other", `{}`), tc)
 		})
 	}
+}
+
+func TestAnOldClientChangesAPolicyWhoseNewKeyHasNoEffectYet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, _ := olderAndNew(t, 5, command.VersionCurrent)
+		require.Equal(t, api.CodeOK, old.setPolicy("a", "p", `{"consumer-timeout":5}`))
+		require.Equal(t, api.CodeOK, old.setPolicy("a", "p", `{"consumer-timeout":5,"max-length":1}`))
+	})
 }
 
 func TestAClientOfVersion5ChangesWhatVersion5HasAdded(t *testing.T) {

@@ -357,13 +357,10 @@ func candidates(deadline time.Time, x *access.Extras, v vhost.Name, ofType, name
 		var values table.Table
 		matches, err := match(deadline, p.Pattern, runes)
 		if matches {
-			values, err = table.FromJSON(p.Definition)
+			values, err = InForce(*p)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("policy %q: %w", p.Name, err)
-		}
-		if !hasTimeoutMark(*p) {
-			values = values.Without(ConsumerTimeout)
 		}
 		if matches && !lacksKey(ofType, version, values) {
 			all = append(all, candidate{*p, values})

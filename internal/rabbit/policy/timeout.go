@@ -29,6 +29,15 @@ func ToStore(p access.Policy, version int) access.Policy {
 	return p
 }
 
+// InForce returns the definition of a stored policy, without a ConsumerTimeout that does not count.
+func InForce(p access.Policy) (table.Table, error) {
+	definition, err := table.FromJSON(p.Definition)
+	if !hasTimeoutMark(p) {
+		definition = definition.Without(ConsumerTimeout)
+	}
+	return definition, err
+}
+
 // TimeoutWarning returns why the ConsumerTimeout of a stored policy has no effect, or "".
 func TimeoutWarning(p access.Policy) string {
 	value := timeoutIn(p)
