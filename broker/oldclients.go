@@ -124,7 +124,7 @@ func dropsKey(before, after table.Table, key string) bool {
 // policySettings returns the policy.SettingKeys that a queue has got from its policies.
 func policySettings(labels map[string]string) table.Table {
 	declared, _ := table.FromJSON([]byte(labels[vhost.DeclarationLabel])) // a native queue has none
-	field, _ := declared.Get("policy_settings")
+	field, _ := declared.Get(vhost.SettingsField)
 	given, _ := field.Table()
 	return given
 }

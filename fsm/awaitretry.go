@@ -1,6 +1,12 @@
 package fsm
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // An exclusive queue with the rule WaitForRetry lets no message overtake one that has failed:
 //
@@ -25,6 +31,22 @@ func (s *state) waitForRetryChanged(q *queue) {
 		s.putBack(q, sequence)
 	}
 	s.deliverLater(q)
+}
+
+// orderQueuesOfPolicies gives the rule to the exclusive queues that have their backoff from a policy, in a state
+// whose version was just raised. Their labels record that, so the rule ends with the policy.
+func (s *state) orderQueuesOfPolicies() {
+	for _, q := range s.queues.Values() {
+		if !q.settings.Exclusive || !policy.ReadLabels(q.name, policy.LabelMap(q.options.get().Labels)).HasBackoffKey() {
+			continue
+		}
+		_, fields, _ := strings.Cut(q.options.declaration(), "{")
+		label := api.Label{Name: vhost.DeclarationLabel, Value: `{"` + vhost.WaitsField + `":true,` + fields}
+		change := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{WaitForRetry: true}, Labels: []api.Label{label}}}
+		if next, r := planOptions(&s.view, nil, q.name, q.options, &change); r.Code == api.CodeOK { // labels have a limit
+			setOptions(s, s.queue(q.id), next)
+		}
+	}
 }
 
 // idleFor returns a consumer that holds nothing and can get the chosen message.

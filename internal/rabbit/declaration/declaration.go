@@ -28,8 +28,8 @@ const (
 	fieldPolicy        = "policy"            // see WithPolicy
 	fieldOperator      = policy.OperatorField
 	fieldDefinition    = vhost.PolicyField
-	fieldSettings      = "policy_settings"             // see protection.go
-	fieldWaits         = "policy_waits_for_retry"      // see withOrder
+	fieldSettings      = vhost.SettingsField           // see protection.go
+	fieldWaits         = vhost.WaitsField              // see withOrder
 	fieldTypeImplied   = "type_implied"                // x-queue-type is the default of the virtual host, and was not given
 	fieldIgnored       = "ignored"                     // see withIgnored
 	fieldUnknown       = "unknown"                     // the names of unknown arguments

@@ -60,6 +60,15 @@ func (d Declared) HasArgument(key string) bool {
 	return has
 }
 
+// HasBackoffKey reports whether a policy gives the queue backoff with the key retry, and it has no delayed retry.
+func (d Declared) HasBackoffKey() bool {
+	field, _ := d.entries.Get(vhost.SettingsField)
+	settings, _ := field.Table()
+	retry, given := text(settings, "retry")
+	_, delayed := d.Definition.Get(RetryType)
+	return given && retry != "immediate" && (d.Type != Quorum || (!delayed && !d.HasArgument(RetryType)))
+}
+
 // OperatorLimits returns the keys of an operator policy that no argument can lift in a type of queue.
 func OperatorLimits(x *access.Extras, v vhost.Name, name, ofType string) []string {
 	i := slices.IndexFunc(x.Policies, func(p access.Policy) bool { return p.Operator && p.Name == name && v.Is(p.Vhost) })

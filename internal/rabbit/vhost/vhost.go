@@ -46,6 +46,12 @@ const QuorumType = `"x-queue-type":"quorum"`
 // machine looks for it too.
 const PolicyField = "policy_definition"
 
+// Further fields of the DeclarationLabel that the state machine knows.
+const (
+	SettingsField = "policy_settings"        // FerryMQ's own keys of the queue's policies
+	WaitsField    = "policy_waits_for_retry" // a policy has switched on wait-for-retry; it is the first field
+)
+
 const (
 	maxBytes   = 255      // of the name of a virtual host
 	maxWord    = 64       // the bytes that stand for it in native names

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -79,7 +80,7 @@ func TestOnlyExclusiveQueuesWithTheBackoffOfAPolicyWaitForRetries(t *testing.T) 
 	assert.Empty(t, applyFile(t, n, withoutPolicies))
 }
 
-func TestAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testing.T) {
+func TestACopyOfAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testing.T) {
 	t.Parallel()
 	old, n := amqptest.Start(t, "--machine-version", "5"), amqptest.Start(t)
 	run(t, old.Channel(), queue("a", durable, singleActive, true))
@@ -89,7 +90,7 @@ func TestAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testing.T) {
 	assert.Empty(t, applyFile(t, old, exported(t, old)))
 
 	setPolicy(t, n.Conn, "", backoff)
-	q := infoOf(t, old, "a") // as an upgrade leaves it
+	q := infoOf(t, old, "a")
 	o := q.Options()
 	var err error
 	o.Labels, err = old.Conn.QueueLabels(t.Context(), "a")
@@ -100,6 +101,10 @@ func TestAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testing.T) {
 	assert.Empty(t, waitingQueues(t, n))
 	setPolicy(t, n.Conn, "", backoff)
 	assert.Equal(t, []string{"a"}, waitingQueues(t, n))
+	labels, err := n.Conn.QueueLabels(t.Context(), "a")
+	require.NoError(t, err)
+	raised := strings.Replace(o.Labels[vhost.DeclarationLabel], "{", `{"`+vhost.WaitsField+`":true,`, 1)
+	assert.Equal(t, raised, labels[vhost.DeclarationLabel], "the state machine writes this label when its version is raised")
 	applyFile(t, n, exported(t, old))
 	assert.Equal(t, []string{"a", "b"}, waitingQueues(t, n))
 }
