@@ -140,6 +140,14 @@ func TestFirstWorkerThatRecoversDoesNotTakeTheWholeBacklog(t *testing.T) {
 	}
 }
 
+func TestBrokenWorkersAreCounted(t *testing.T) {
+	s := simulate(t, situation{broken: 3, duration: 2 * minute}, true, 0).publisher.s
+	queueID, _ := s.QueueID("q")
+	if counts, _ := s.QueueCounts(queueID); counts.FailingConsumers != 3 {
+		t.Errorf("%+v", counts)
+	}
+}
+
 // mixture returns a situation with several faults. At least one worker is healthy, and a batch is always one message,
 // because a worker would wait for the rest of its last batch.
 func mixture(r *rand.Rand) situation {

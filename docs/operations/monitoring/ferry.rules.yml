@@ -276,6 +276,16 @@ groups:
         annotations:
           summary: "{{ $labels.queue }} is not delivered, because its handlers keep failing"
 
+      # The other consumers do the work, so nothing else shows this. Without acks it is an outage.
+      - alert: FerryConsumersFailing
+        expr: |
+          max by (job, group, queue) (ferry_queue_consumers_failing) > 0
+          and on (job, group, queue) increase(ferry_queue_acked_messages_total[5m]) > 0
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the consumers of {{ $labels.queue }} keep failing, and get only probes"
+
       # The second line is for nodes up to 0.3.0, which lack ferry_queue_limit.
       - alert: FerryQueueNearlyFull
         expr: |

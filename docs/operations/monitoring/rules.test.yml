@@ -300,6 +300,20 @@ tests:
         alertname: FerryBreakerOpen
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing"}}]
 
+  - name: broken workers beside healthy ones, and an outage of all
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_consumers_failing{job="ferry",instance="n1",group="0",queue="pay"}', values: '3x20'}
+      - {series: 'ferry_queue_acked_messages_total{job="ferry",instance="n1",group="0",queue="pay"}', values: '0+100x20'}
+      - {series: 'ferry_queue_consumers_failing{job="ferry",instance="n1",group="0",queue="down"}', values: '0x4 1x15'}
+      - {series: 'ferry_queue_acked_messages_total{job="ferry",instance="n1",group="0",queue="down"}', values: '0+100x4 400x15'}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: FerryConsumersFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}
+            exp_annotations: {summary: "3 of the consumers of pay keep failing, and get only probes"}
+
   - name: a requeue loop that lasts through a failover, and a short one
     interval: 1m
     input_series:
