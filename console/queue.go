@@ -44,7 +44,7 @@ func (c *caller) settingsOf(info *client.QueueInfo, fromPolicy ...string) (all [
 		value := s.Format(s.Get(q))
 		switch {
 		case s.Get(q) == s.DefaultValue() && !slices.Contains(fromPolicy, s.Flag),
-			s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set: // it has no effect then
+			s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set && info.Rules.DropDeadLetters: // the exchange gets them
 			continue
 		case s.Kind == settings.Switch && s.Get(q) == s.DefaultValue():
 			value = "off"

@@ -90,6 +90,8 @@ func (f *Forecast) onLetters() []Effect {
 			Text: has + "those older than " + duration.Format(ttl) + " are deleted permanently at once" + amount(n, exact, "dead letter")}}
 	case f.reroutes():
 		return []Effect{{Flag: Exchange.Flag, Loses: true, Text: has + unrouted}}
+	case f.Was.AMQPDeclaration != "" && f.Next.Rules.DeadLetterRoute.Set && f.Next.Rules.DropDeadLetters && !f.Was.Rules.DropDeadLetters:
+		return []Effect{{Flag: "drop-dead-letters", Loses: true, Text: has + "those that wait for a route can be deleted permanently"}}
 	case forwards(f.Next) && f.Next.Rules.DropDeadLetters: // as AMQP declares a queue
 		for _, l := range f.newLimits() {
 			if l.Name == api.LimitReadyBytes || l.Name == api.LimitReady && l.Used+f.Letters > l.Max {

@@ -150,6 +150,34 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 	}
 }
 
+func TestARejectedMessageThatAPolicyKeepsWaitsForARouteFromVersion6(t *testing.T) {
+	t.Parallel()
+	for version, waits := range map[string]bool{"5": false, "0": true} {
+		n := amqptest.Start(t, "--machine-version", version)
+		c := newPolicyClient(t, n, "")
+		run(t, c.Channel, queue("q", durable))
+		setOperatorPolicy(t, n, "/", "", `{"drop-dead-letters":false}`)
+		setPolicy(t, n.Conn, "^q", `{"dead-letter-exchange":"amq.direct"}`)
+		run(t, c.Channel, queue("failed", durable), bind("amq.direct", "failed", "routed"), bind("amq.fanout", "q", ""))
+		c.sendAndReject("q")
+		c.send("amq.fanout", "routed", "later")
+		require.NoError(t, c.expect("q", "later").Reject(false))
+		c.expect("failed", "later") // so the forwarder has seen the first letter
+		if !waits {
+			require.Zero(t, infoOf(t, n, "q.dlq").Ready)
+			continue
+		}
+		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
+		losses, err := declaration.Losses(t.Context(), n.Conn, "/", func(x *access.Extras) {
+			declaration.RemovePolicy(x, access.Policy{Vhost: "/", Name: "cap", Operator: true})
+		})
+		require.NoError(t, err)
+		require.Contains(t, losses, `queue "q": drop_dead_letters: it has 1 dead letter, and those that wait for a route can be deleted permanently`)
+		run(t, c.Channel, bind("amq.direct", "failed", "q"))
+		require.Eventually(t, func() bool { return infoOf(t, n, "failed").Ready == 1 }, amqptest.Patience, 10*time.Millisecond)
+	}
+}
+
 func TestAFileWarnsIfAReplacedPolicyStopsKeepingMessages(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
