@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -34,6 +35,8 @@ type queueData struct {
 
 	Policy, OperatorPolicy string
 	FromPolicy             string // the settings that they have set
+	ConsumerTimeout        string // "": none
+	PolicyWarnings         []string
 }
 
 // settingsOf returns the settings of a queue that differ from the defaults or come from a policy, as its form
@@ -95,6 +98,10 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		d.Policy, d.OperatorPolicy = chosen.Policy, chosen.Operator
 		fromPolicy := declaration.FromPolicy(&q, labels)
 		d.Settings, d.FromPolicy = c.settingsOf(&q, fromPolicy...), strings.Join(fromPolicy, ", ")
+		d.PolicyWarnings = declaration.QueueTimeoutWarnings(r.Context(), conn, name, chosen)
+		if timeout := declaration.TimeoutOf(labels); timeout > 0 {
+			d.ConsumerTimeout = duration.Format(timeout)
+		}
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {

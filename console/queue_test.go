@@ -21,6 +21,12 @@ func TestQueuePageNamesThePolicies(t *testing.T) {
 	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap.*Set by a policy: breaker", render(t, view{Page: "queue", Data: d}))
 }
 
+func TestQueuePageShowsTheConsumerTimeoutAndItsWarnings(t *testing.T) {
+	require.NotContains(t, render(t, view{Page: "queue", Data: queueData{}}), "Consumer timeout")
+	d := queueData{ConsumerTimeout: "10m", PolicyWarnings: []string{"it has no effect"}}
+	require.Regexp(t, "(?s)Consumer timeout: 10m.*Warning: it has no effect", render(t, view{Page: "queue", Data: d}))
+}
+
 func TestQueuePageShowsADefaultThatAPolicyHasSet(t *testing.T) {
 	require.ElementsMatch(t, []setting{{"--failure-limit", "10"}, {"--retry", "exponential"}, {"--drop-dead-letters", "off"}},
 		new(caller).settingsOf(&client.QueueInfo{}, "failure-limit", "retry", "drop-dead-letters"))

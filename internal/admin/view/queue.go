@@ -10,7 +10,6 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Queue is the JSON of a queue.
@@ -146,7 +145,7 @@ func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts .
 
 // AddDeclaration adds what only the declaration of an AMQP queue says.
 func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, info *client.QueueInfo, opts ...client.ReadOption) error {
-	if v.Options == (Options{}) { // AMQP always sets some, and a cluster without options has no labels
+	if v.Options == (Options{}) && info.AMQPDeclaration == "" { // a cluster without options has no labels
 		return nil
 	}
 	labels, err := c.QueueLabels(ctx, v.Name, opts...)
@@ -155,18 +154,8 @@ func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, info *client
 	v.Policy, v.OperatorPolicy, v.FromPolicy = policies.Policy, policies.Operator, declaration.FromPolicy(info, labels)
 	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
 	v.ConsumerTimeoutMs = declaration.TimeoutOf(labels).Milliseconds()
-	if v.Policy != "" || v.OperatorPolicy != "" {
-		v.PolicyWarnings = declaration.TimeoutWarnings(ctx, c, v.hasPolicy, opts...)
-	}
+	v.PolicyWarnings = declaration.QueueTimeoutWarnings(ctx, c, v.Name, policies, opts...)
 	return err
-}
-
-func (v *Queue) hasPolicy(p access.Policy) bool {
-	name := v.Policy
-	if p.Operator {
-		name = v.OperatorPolicy
-	}
-	return p.Name == name && vhost.Of(v.Name).Is(p.Vhost)
 }
 
 // DropsOf converts the result of Conn.Drops, for Queue.Drops. A cluster that does not count them yet has none.

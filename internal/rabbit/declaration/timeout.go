@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -40,6 +41,30 @@ func timeoutIn(ms int64) time.Duration {
 	return time.Duration(min(max(ms, 0), api.TenYearsMillis)) * time.Millisecond
 }
 
+// TimeoutWarning returns why the consumer timeout of a stored policy has no effect, or "". It asks for the machine
+// version only if there is a warning.
+func TimeoutWarning(ctx context.Context, conn *client.Conn, p access.Policy) string {
+	if policy.TimeoutWarning(p, policy.TimeoutVersion) == "" {
+		return ""
+	}
+	version, _ := MachineVersion(ctx, conn) // the text for an old version is never wrong
+	return policy.TimeoutWarning(p, version)
+}
+
+// QueueTimeoutWarnings is like TimeoutWarnings, for the policies that a queue has got.
+func QueueTimeoutWarnings(ctx context.Context, conn *client.Conn, native string, c policy.Choice, opts ...client.ReadOption) []string {
+	if c.Policy == "" && c.Operator == "" {
+		return nil
+	}
+	return TimeoutWarnings(ctx, conn, func(p access.Policy) bool {
+		name := c.Policy
+		if p.Operator {
+			name = c.Operator
+		}
+		return p.Name == name && vhost.Of(native).Is(p.Vhost)
+	}, opts...)
+}
+
 // TimeoutWarnings describes the wanted policies whose consumer timeout has no effect.
 func TimeoutWarnings(ctx context.Context, conn *client.Conn, wanted func(access.Policy) bool, opts ...client.ReadOption) (warnings []string) {
 	x, _ := conn.Extras(ctx, opts...) // a warning is not worth an error
@@ -47,7 +72,7 @@ func TimeoutWarnings(ctx context.Context, conn *client.Conn, wanted func(access.
 		if !wanted(p) {
 			continue
 		}
-		if why := policy.TimeoutWarning(p); why != "" {
+		if why := TimeoutWarning(ctx, conn, p); why != "" {
 			warnings = append(warnings, fmt.Sprintf("policy %q: %s", p.Name, why))
 		}
 	}

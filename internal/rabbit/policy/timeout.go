@@ -38,8 +38,8 @@ func InForce(p access.Policy) (table.Table, error) {
 	return definition, err
 }
 
-// TimeoutWarning returns why the ConsumerTimeout of a stored policy has no effect, or "".
-func TimeoutWarning(p access.Policy) string {
+// TimeoutWarning returns why the ConsumerTimeout of a stored policy has no effect at a machine version, or "".
+func TimeoutWarning(p access.Policy, version int) string {
 	value := timeoutIn(p)
 	if value.Type == 0 || hasTimeoutMark(p) {
 		return ""
@@ -47,7 +47,11 @@ func TimeoutWarning(p access.Policy) string {
 	if ms, _ := value.Int(); ms <= 0 {
 		return ConsumerTimeout + " has no effect, because it is no positive number of milliseconds"
 	}
-	return ConsumerTimeout + " has no effect until you set the policy again with `ferry policy set`, once ferry and all nodes are newer than 0.5.0"
+	const why = ConsumerTimeout + " has no effect until you set the policy again with `ferry policy set`"
+	if version < TimeoutVersion {
+		return why + ", once ferry and all nodes are newer than 0.5.0"
+	}
+	return why
 }
 
 func hasTimeoutMark(p access.Policy) bool { return bytes.HasSuffix(p.Definition, []byte(timeoutMark)) }

@@ -70,6 +70,17 @@ func TestTheLowestConsumerTimeoutOfArgumentAndPoliciesApplies(t *testing.T) {
 	expect(declared)
 }
 
+func TestAQueueWithoutOptionsShowsItsDeclaration(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	run(t, n.Channel(), queue("q", durable, queueType, "quorum", consumerTimeout, 1000))
+	setOperatorPolicy(t, n, "/", "", `{"drop-dead-letters":false}`)
+	v := shown(t, n, "q")
+	require.Zero(t, v.Options)
+	require.Equal(t, "cap", v.OperatorPolicy)
+	require.EqualValues(t, 1000, v.ConsumerTimeoutMs)
+}
+
 func TestDefinitionsKeepConsumerTimeouts(t *testing.T) {
 	t.Parallel()
 	n, copied := amqptest.Start(t), amqptest.Start(t)
@@ -121,6 +132,8 @@ func TestAnUpgradeGivesNoQueueAConsumerTimeout(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(d.Notes), "consumer-timeout has no effect")
 	require.Len(t, shown(t, n, "p").PolicyWarnings, 1)
+	require.NotContains(t, fmt.Sprint(d.Notes, shown(t, n, "p").PolicyWarnings), "0.5.0")
+	require.Contains(t, fmt.Sprint(shown(t, old, "p").PolicyWarnings), "all nodes are newer than 0.5.0")
 	require.Equal(t, []string{consumerTimeout}, shown(t, n, "q").WithoutEffect)
 
 	setPolicy(t, n.Conn, "^p", timeoutKey)
