@@ -103,6 +103,8 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 		}
 	}
 	switch {
+	case gap.has(command.VersionWaitForRetry) && was.WaitsForRetry() && !next.WaitsForRetry() && next.HasBackoffKey():
+		return errOldClient("the setting wait-for-retry of the queue's policy")
 	case !gap.has(versionQuorum):
 	case was.Type == policy.Quorum && !has.Queue.Rules.OrNone().MaxPriority.Set && c.Options.Set.Rules.MaxPriority == api.Limit{Set: true}:
 		return errOldClient("the priorities of a quorum queue")

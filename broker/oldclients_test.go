@@ -105,6 +105,26 @@ func TestAClientOfVersion5ChangesWhatVersion5HasAdded(t *testing.T) {
 	})
 }
 
+func TestAnOldClientErasesTheRecordOfWaitForRetryOnlyWithTheBackoff(t *testing.T) {
+	declared := func(label string) api.QueueOptions {
+		return api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: label}}}
+	}
+	for label, want := range map[string]api.Code{
+		`{"policy_settings":{"retry":"fixed"}}`:                                api.CodeInvalid,
+		`{"policy_waits_for_retry":true,"policy_settings":{"retry":"linear"}}`: api.CodeOK,
+		`{"durable":true}`: api.CodeOK,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			old, current := olderAndNew(t, 5, command.VersionCurrent)
+			has := declared(`{"policy_waits_for_retry":true,"policy_settings":{"retry":"fixed"}}`)
+			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: "q", Options: &has})
+			change := api.OptionsChange{Set: declared(label)}
+			require.Equal(t, want, old.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: old.header(), Queue: "q", Change: change}), label)
+			current.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: current.header(), Queue: "q", Change: change})
+		})
+	}
+}
+
 func TestAnOldClientErasesNothingNewInAQueue(t *testing.T) {
 	declared := func(fields string) api.QueueOptions {
 		return api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"x-queue-type":"quorum"` + fields + "}"}}}

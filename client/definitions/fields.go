@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/attribute"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -29,6 +30,7 @@ const (
 	keyExchange   = "dead-letter-exchange"
 	keyRoutingKey = "dead-letter-key"
 	keyRefuse     = "refuse-when-full"
+	keyWaits      = "wait-for-retry"
 	keyLabels     = "labels"
 	keyTenants    = "tenants"
 )
@@ -157,9 +159,25 @@ func settingFields(scope settings.Scope) (all []field[Queue]) {
 		if scope != settings.Queues && s == settings.Overflow || s.IsOption() && s.Kind == settings.Duration {
 			f.byDefault = ""
 		}
+		if s.Flag == keyWaits {
+			f.write = writeWaits
+		}
 		all = append(all, f)
 	}
 	return all
+}
+
+// policyWaits reports whether the label of a queue says that a policy has switched on wait-for-retry.
+func (q *Queue) policyWaits() bool {
+	return policy.ReadLabels(q.Name, q.Options.Labels).WaitsForRetry()
+}
+
+// writeWaits also writes the default, for a queue that is exempt from its policy: see keepWaits.
+func writeWaits(q *Queue) *yaml.Node {
+	if !q.Options.WaitForRetry && !q.policyWaits() {
+		return nil
+	}
+	return plainNode(strconv.FormatBool(q.Options.WaitForRetry))
 }
 
 func settingField[T any](s *settings.Setting, get func(*T) *settings.Queue, set func(*T, any)) field[T] {

@@ -69,6 +69,12 @@ func (d Declared) HasBackoffKey() bool {
 	return given && retry != "immediate" && (d.Type != Quorum || (!delayed && !d.HasArgument(RetryType)))
 }
 
+// WaitsForRetry reports whether a policy has switched on wait-for-retry. An update may have switched it off since.
+func (d Declared) WaitsForRetry() bool {
+	_, has := d.entries.Get(vhost.WaitsField)
+	return has
+}
+
 // OperatorLimits returns the keys of an operator policy that no argument can lift in a type of queue.
 func OperatorLimits(x *access.Extras, v vhost.Name, name, ofType string) []string {
 	i := slices.IndexFunc(x.Policies, func(p access.Policy) bool { return p.Operator && p.Name == name && v.Is(p.Vhost) })

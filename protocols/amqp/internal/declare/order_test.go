@@ -109,6 +109,23 @@ func TestACopyOfAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testin
 	assert.Equal(t, []string{"a", "b"}, waitingQueues(t, n))
 }
 
+func TestAnExportOfAnOlderClientLeavesWaitForRetryAsItIs(t *testing.T) {
+	t.Parallel()
+	n, other := amqptest.Start(t), amqptest.Start(t)
+	setPolicy(t, n.Conn, "", backoff)
+	run(t, n.Channel(), queue("q", durable, singleActive, true))
+	file := exported(t, n)
+	older := strings.Replace(file, "    wait-for-retry: true\n", "", 1)
+	require.NotEqual(t, file, older)
+	assert.Empty(t, applyFile(t, n, older))
+	applyFile(t, other, older)
+	assert.Equal(t, file, exported(t, other))
+
+	applyFile(t, n, strings.Replace(file, "wait-for-retry: true", "wait-for-retry: false", 1))
+	applyFile(t, n, older)
+	assert.Empty(t, waitingQueues(t, n))
+}
+
 func TestAFileOfRabbitMQKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
 	t.Parallel()
 	const file = `{"rabbit_version":"4.3.0","queues":[{"vhost":"/","name":"q","arguments":{"` + singleActive + `":true}}],` +
