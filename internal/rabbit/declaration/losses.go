@@ -94,8 +94,8 @@ func (t *Tally) Warnings() (all []string) {
 	return all
 }
 
-// Overlaps describes the queues in which p would displace another policy. If p has policy.SettingKeys, it also
-// describes those that it would not protect, because another policy wins.
+// Overlaps describes the queues in which p would displace another policy, and those that it matches in vain,
+// because another policy wins.
 func Overlaps(ctx context.Context, conn *client.Conn, p access.Policy) (warnings []string, _ error) {
 	before, err := conn.Extras(ctx)
 	if err != nil {
@@ -123,20 +123,19 @@ func OverlapsIn(ctx context.Context, conn *client.Conn, before access.Extras, p 
 		if err == nil && q.DeadLetter != "" && v.Has(q.Name) {
 			labels, err = LabelsOf(ctx, conn, &q)
 		}
-		choose := func(x *access.Extras) (name string, protects bool) {
+		choose := func(x *access.Extras) string {
 			c, failed := policy.ForLabels(x, q.Name, labels, false)
 			err = cmp.Or(err, failed, ctx.Err())
-			return cmp.Or(c.Policy, c.Operator), len(c.Settings) > 0
+			return cmp.Or(c.Policy, c.Operator)
 		}
-		was, _ := choose(&before)
-		next, _ := choose(&after)
+		was, next, matches := choose(&before), choose(&after), choose(&alone) != ""
 		var text string
-		switch _, protects := choose(&alone); {
+		switch {
 		case err != nil:
 			return nil, err
 		case next == p.Name && was != "" && was != p.Name:
 			text = fmt.Sprintf("will lose the %s %q", kind, was)
-		case next != p.Name && protects:
+		case next != p.Name && matches:
 			text = fmt.Sprintf("will have the %s %q instead", kind, next)
 		default:
 			continue

@@ -54,6 +54,13 @@ func TimeoutWarning(p access.Policy, version int) string {
 	return why
 }
 
+// HasNonNumericTimeout reports whether a policy has a ConsumerTimeout that is no whole number.
+func HasNonNumericTimeout(p access.Policy) bool {
+	value := timeoutIn(p)
+	_, isNumber := value.Int()
+	return value.Type != 0 && !isNumber
+}
+
 func hasTimeoutMark(p access.Policy) bool { return bytes.HasSuffix(p.Definition, []byte(timeoutMark)) }
 
 func timeoutIn(p access.Policy) table.Value {

@@ -76,7 +76,7 @@ func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
 		{`set keep q {"drop-dead-letters":false}`, `^$`},
 		{`set keep q {"dead-letter-exchange":"x"}`, `^$`},
 		{`set high q {"max-length":9} --priority 2`, `"q", will have no dead-letter exchange`},
-		{`set low q {"max-length":1} --priority 1`, `^$`},
+		{`set low q {"max-length":1} --priority 1`, `^Warning: [^\n]*"q", will have the policy "high" instead[^\n]*\n$`},
 		{`delete high`, `queue "q".*deleted permanently: 2 messages`},
 		{`set low q {"expires":900000} --priority 1`, `1 message.*lost when the queue deletes itself`},
 	} {
@@ -96,10 +96,20 @@ func TestAProtectingPolicySaysWhichPolicyCounts(t *testing.T) {
 		{`protect .* {"breaker":true} --operator`, `"q", will have the operator policy "cap" instead`},
 		{`protect .* {"breaker":true} --priority 1`, `"q", will lose the policy "keep".*use an operator policy`},
 		{`protect .* {"breaker":true} --priority 1`, `^$`},
+		{`jobs q {"consumer-timeout":600000}`, `"q", will have the policy "protect" instead.*add the keys to that one`},
+		{`jobs other {"consumer-timeout":600000}`, `^$`},
 	} {
 		require.Regexp(t, step[1], x.run(ExitOK, "policy set "+step[0]).err, step[0])
 	}
 	require.Regexp(t, `(?s)Set by a policy: +failure-limit, breaker\n.*Failure limit: +3, then kept`, x.ok("queue show q"))
+}
+
+func TestPolicySetRefusesAConsumerTimeoutThatIsNoNumber(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	x.ok(`policy set jobs q {"consumer-timeout":600000}`)
+	require.Contains(t, x.run(ExitUsage, `policy set jobs q {"consumer-timeout":"10m"}`).err, "number of milliseconds")
+	require.Contains(t, x.ok("export"), "consumer-timeout: 600000")
 }
 
 func TestACommandThatMissesANameSaysWhichVhostHasIt(t *testing.T) {

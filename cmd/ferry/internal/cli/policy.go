@@ -18,6 +18,9 @@ func policyGroup(a *app) *cobra.Command {
 	var force bool
 	change := func(c *cobra.Command, done string, preview func(*access.Extras), f func(context.Context, *client.Conn, access.Policy) error) error {
 		return a.unbounded(c.Context(), func(ctx context.Context, conn *client.Conn) error {
+			if err := checkTimeout(ctx, conn, p); err != nil {
+				return err
+			}
 			if p.Definition != nil {
 				overlaps, _ := declaration.Overlaps(ctx, conn, p) // Losses reports the same errors
 				a.sayAll("Warning", overlaps)
@@ -70,4 +73,17 @@ func policyGroup(a *app) *cobra.Command {
 		c.Flags().BoolVar(&p.Operator, "operator", false, "an operator policy, which limits the others")
 	}
 	return group("policy", "Set and delete policies for AMQP queues and exchanges", a.remote(set), a.remote(remove))
+}
+
+// checkTimeout refuses a consumer timeout that is no number, once timeouts have an effect. Files and the
+// management API only warn of it, because they must accept what earlier releases have stored.
+func checkTimeout(ctx context.Context, conn *client.Conn, p access.Policy) error {
+	if !policy.HasNonNumericTimeout(p) {
+		return nil
+	}
+	version, err := declaration.MachineVersion(ctx, conn)
+	if err != nil || version < policy.TimeoutVersion {
+		return err
+	}
+	return usagef("policy set: %s: give a number of milliseconds, such as 600000 for ten minutes", policy.ConsumerTimeout)
 }
