@@ -226,7 +226,7 @@ func text(code api.Code) string {
 
 func causeText(cause api.Cause) string {
 	switch cause {
-	case api.CauseNone:
+	case api.CauseNone, api.CauseWaiting: // the detail of the latter names what waits
 		return ""
 	case api.CauseMessages:
 		return "the queue has reached its message limit"

@@ -49,10 +49,14 @@ func TestIfEmptyRefusesForMessagesInStatesThatRabbitMQLacks(t *testing.T) {
 	c, n := start(t)
 	fillWithoutReady(c, n)
 	for _, queue := range []string{"retry", "dead", "delayed"} {
-		require.Contains(t, c.want(400, "DELETE queues/%2F/"+queue+"?if-empty=true").text, "wait for a retry", queue)
+		text := c.want(400, "DELETE queues/%2F/"+queue+"?if-empty=true").text
+		require.Contains(t, text, "wait for a retry", queue)
+		require.Contains(t, text, "ferry dlq list", queue)
+		require.NotContains(t, text, "cause 38", queue)
 		for _, ifUnused := range []bool{false, true} {
 			_, err := n.Channel().QueueDelete(queue, ifUnused, true, false)
 			amqptest.RequireError(t, err, amqp.PreconditionFailed, "not empty: ")
+			require.ErrorContains(t, err, "ferry dlq list")
 		}
 	}
 	c.get("queues/%2F/retry").has(`{"messages": 1, "messages_ready": 0, "messages_unacknowledged": 0}`)
