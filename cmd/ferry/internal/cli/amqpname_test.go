@@ -138,3 +138,19 @@ func TestACommandThatMissesANameSaysWhichVhostHasIt(t *testing.T) {
 	ann := x.node.Credentials(x.node.AddUser(&access.User{Name: "ann", Look: []string{"vhost.shop.>"}}))
 	require.Contains(t, x.run(ExitRefused, "queue show payments --url "+x.node.NativeURL+" --credentials "+ann).err, `; the vhost "shop" has the queue`)
 }
+
+func TestADeadLetterQueueHasItsNameInAVhost(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	for _, v := range []vhost.Name{"/", "shop"} {
+		for _, queue := range []string{"jobs", "a@b"} {
+			name := queue + ".dlq --vhost " + string(v)
+			x.run(ExitNotFound, "message browse "+name)
+			x.ok("queue create "+queue+" --vhost "+string(v), "message browse "+name, "queue purge "+name)
+			require.Contains(t, x.ok("queue show "+name+" -o json"), `"name":"`+v.Map(queue)+`.dlq"`)
+
+			x.ok("queue create " + name) // an AMQP queue with that name wins
+			require.Contains(t, x.ok("queue show "+name+" -o json"), `"name":"`+v.Map(queue+".dlq")+`"`)
+		}
+	}
+}

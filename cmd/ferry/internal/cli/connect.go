@@ -40,6 +40,9 @@ func (a *app) remote(c *cobra.Command) *cobra.Command {
 		a.chooseTarget(f)
 		a.path = cmd.CommandPath()
 		defer a.warnUnapplied()
+		if err := a.findDeadLetterQueue(cmd); err != nil {
+			return a.flags.explain(err)
+		}
 		return a.flags.explain(run(cmd, args))
 	}
 	return a.formatted(c)

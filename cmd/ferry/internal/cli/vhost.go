@@ -46,6 +46,7 @@ func (a *app) acceptVhost(c *cobra.Command) {
 		if a.vhost, err = vhost.Parse(*given); err != nil {
 			return quoted("vhost", *given, err.Error())
 		}
+		a.vhostNames = named
 		for _, n := range named {
 			native := a.vhost.Map(n.text)
 			if n.word == "NAME" && vhost.IsHashed(native) {
@@ -96,6 +97,33 @@ func (n typedName) kind(c *cobra.Command) string {
 		return "exchange"
 	}
 	return "queue"
+}
+
+// findDeadLetterQueue makes an argument such as jobs.dlq mean the dead-letter queue of jobs, unless the vhost has an
+// AMQP queue of that name. Such a queue has another native name, so only the cluster can tell.
+func (a *app) findDeadLetterQueue(c *cobra.Command) error {
+	if c.Name() == "create" {
+		return nil
+	}
+	for _, n := range a.vhostNames {
+		owner, isDLQ := strings.CutSuffix(n.text, api.DeadLetterSuffix)
+		if !isDLQ || owner == "" || n.kind(c) != "queue" || (n.word != "QUEUE" && n.word != "NAME") {
+			continue
+		}
+		conn, err := a.connect(c.Context(), silently)
+		if err != nil {
+			return err
+		}
+		dlq := a.vhost.Map(owner) + api.DeadLetterSuffix
+		_, amqpErr := conn.Queue(c.Context(), a.vhost.Map(n.text))
+		_, dlqErr := conn.Queue(c.Context(), dlq)
+		conn.Close() // it has only read
+		// After another error the AMQP queue may exist, and a purge must not hit the dead letters instead.
+		if errors.Is(amqpErr, client.ErrNotFound) && dlqErr == nil {
+			return n.set(dlq)
+		}
+	}
+	return nil
 }
 
 const vhostsSaid = 5 // in one error
