@@ -61,6 +61,7 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 // window, and keeps none of its arguments but a large body.
 func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error {
 	defer c.composer.Forget()
+	c.settler.sendRejects()
 	route, err := c.composer.Compose(m.Exchange, m.RoutingKey, properties, body)
 	switch {
 	case err != nil:
@@ -80,7 +81,9 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 	case *frame.BasicNack:
 		return c.settle(ctx, m.DeliveryTag, m.Multiple, refusal(m.Requeue))
 	case *frame.BasicReject:
-		return c.settle(ctx, m.DeliveryTag, false, refusal(m.Requeue))
+		return c.settle(ctx, m.DeliveryTag, false, rejection(m.Requeue))
+	case *frame.BasicCancel:
+		return c.cancel(ctx, m)
 	case *frame.BasicGet:
 		return c.get(ctx, m)
 	}
@@ -92,8 +95,6 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 		return c.consumers.qos(ctx, m)
 	case *frame.BasicConsume:
 		return c.consumers.consume(ctx, m)
-	case *frame.BasicCancel:
-		return c.consumers.cancel(ctx, m)
 	case *frame.BasicRecover:
 		return c.answer(c.recover(ctx, m.Requeue), &frame.BasicRecoverOk{})
 	case *frame.BasicRecoverAsync:
@@ -126,6 +127,23 @@ func (c *Channel) get(ctx context.Context, m *frame.BasicGet) error {
 	return c.getter.get(ctx, m)
 }
 
+// cancel serves basic.cancel. It returns the consumer's held rejects when the consumer can no longer get them again.
+func (c *Channel) cancel(ctx context.Context, m *frame.BasicCancel) error {
+	var held []unacked
+	if consumer := c.consumers.find(m.ConsumerTag); consumer != nil {
+		held = c.settler.noteCancel(consumer)
+	}
+	err := c.Flush(ctx)
+	if err == nil {
+		err = c.consumers.cancel(ctx, m.ConsumerTag)
+	}
+	c.settler.settleAfter(c.publisher.count, held, giveBack)
+	if err != nil || m.NoWait {
+		return err
+	}
+	return c.answer(c.settler.requested.wait(ctx), &frame.BasicCancelOk{ConsumerTag: m.ConsumerTag})
+}
+
 func (c *Channel) answer(err error, ok frame.Method) error {
 	if err == nil {
 		c.link.Send(ok)
@@ -151,7 +169,11 @@ func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how act
 func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
 	c.getWaits = c.getWaits || how != ack || slices.ContainsFunc(list, func(u unacked) bool { return u.consumer != nil })
 	lowerCredit(ctx, list)
-	c.settler.settleAfter(c.publisher.count, list, how)
+	if how == requeueOne && list[0].consumer != nil {
+		c.settler.requeueRejected(c.publisher.count, list[0], c.deliverer.latestTag())
+	} else {
+		c.settler.settleAfter(c.publisher.count, list, how)
+	}
 	c.deliverer.release(list)
 }
 
@@ -184,6 +206,7 @@ func (c *Channel) selectTx() error {
 // Flush waits until the cluster has answered all publishes and settles of the channel, and sends their
 // confirms. It returns an error if a publish has failed.
 func (c *Channel) Flush(ctx context.Context) error {
+	c.settler.sendRejects()
 	c.deliverer.allLate.flush() // the next method may delete the queue of such acks, which would count their messages as dropped
 	if err := c.publisher.flush(ctx); err != nil {
 		return err

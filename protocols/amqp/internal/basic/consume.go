@@ -41,6 +41,10 @@ type consumer struct {
 
 	requestedDone, automaticDone func(error) // see settler
 
+	// The mutex of the settler guards these. See rejects.go.
+	cancelled  bool   // by the client
+	countedTag uint64 // the reject that has counted as a failure at the cancel, or 0
+
 	// The mutex of the deliverer guards the rest.
 	state       consumerState
 	getsTasks   bool // see isCeleryTask
@@ -179,15 +183,10 @@ func argumentFault(arguments table.Table) (name, fault string) {
 	return "", ""
 }
 
-// cancel serves basic.cancel. Messages that were not sent yet return to their queue.
-func (s *consumers) cancel(ctx context.Context, m *frame.BasicCancel) error {
-	if c := s.find(m.ConsumerTag); c != nil && s.remove(c) {
-		if err := s.stop(ctx, c); err != nil {
-			return err
-		}
-	}
-	if !m.NoWait {
-		s.link.Send(&frame.BasicCancelOk{ConsumerTag: m.ConsumerTag})
+// cancel cancels the consumer with a tag, if it runs. Messages that were not sent yet return to their queue.
+func (s *consumers) cancel(ctx context.Context, tag string) error {
+	if c := s.find(tag); c != nil && s.remove(c) {
+		return s.stop(ctx, c)
 	}
 	return nil
 }

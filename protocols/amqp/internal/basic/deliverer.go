@@ -254,6 +254,13 @@ func (d *deliverer) remove(to []unacked, tag uint64, multiple bool) ([]unacked, 
 	return to, nil
 }
 
+// latestTag returns the tag of the last message that was sent.
+func (d *deliverer) latestTag() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.lastTag
+}
+
 func (d *deliverer) removeAll() []unacked {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,6 +12,7 @@
 //     and shed.go frees the memory of waiting ones when the node needs it.
 //   - settler.go acks and returns messages. get.go does so for those of basic.get. autoack.go
 //     decides when a message that was sent without acks is acked.
+//   - rejects.go tells the rejects of a consumer that stops from failures.
 //   - timeout.go closes the channel when a message stays unacked for too long.
 //   - tx.go is the transaction.
 //

@@ -14,30 +14,43 @@ import (
 type action uint8
 
 const (
-	ack       action = iota
-	reject           // it becomes a dead letter
-	requeue          // it returns, with a failure
-	crash            // the same, because its consumer was lost
-	timedOut         // the same, because its consumer has held it for too long
-	giveBack         // it returns without a failure
-	unstarted        // the same, and the client has never seen it
+	ack        action = iota
+	reject            // it becomes a dead letter
+	requeue           // it returns, with a failure
+	requeueOne        // the same, by basic.reject, unless its consumer is stopping: see rejects.go
+	crash             // it returns with a failure, because its consumer was lost
+	timedOut          // the same, because its consumer has held it for too long
+	giveBack          // it returns without a failure
+	unstarted         // the same, and the client has never seen it
 )
 
-const rejectText = "rejected by an AMQP consumer"
+const (
+	rejectText  = "rejected by an AMQP consumer"
+	requeueText = "requeued by an AMQP consumer"
+)
 
 // nacks has the options of the actions that return a message.
 var nacks = [...][]client.NackOption{
-	requeue:   {client.WithError("requeued by an AMQP consumer")},
-	crash:     {client.WithError("the connection of its AMQP consumer was lost")},
-	timedOut:  {client.WithError("its AMQP consumer did not ack it within the consumer timeout")},
-	giveBack:  {client.WithReason(client.ReasonShutdown)},
-	unstarted: {client.WithReason(client.ReasonUnstarted)},
+	requeue:    {client.WithError(requeueText)},
+	requeueOne: {client.WithError(requeueText)},
+	crash:      {client.WithError("the connection of its AMQP consumer was lost")},
+	timedOut:   {client.WithError("its AMQP consumer did not ack it within the consumer timeout")},
+	giveBack:   {client.WithReason(client.ReasonShutdown)},
+	unstarted:  {client.WithReason(client.ReasonUnstarted)},
 }
 
-// refusal returns the action of basic.nack and basic.reject.
+// refusal returns the action of basic.nack.
 func refusal(again bool) action {
 	if again {
 		return requeue
+	}
+	return reject
+}
+
+// rejection returns the action of basic.reject.
+func rejection(again bool) action {
+	if again {
+		return requeueOne
 	}
 	return reject
 }
@@ -90,6 +103,7 @@ type settler struct {
 	mu      sync.Mutex
 	stored  uint64 // number of publishes that are done
 	waiting []waitingSettle
+	run     *rejectRun // nil if there is none
 }
 
 type waitingSettle struct {
@@ -108,6 +122,12 @@ func newSettler(link *channel.Link) *settler {
 func (s *settler) settleAfter(publishes uint64, list []unacked, how action) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.endRun()
+	s.settleOrWait(publishes, list, how)
+}
+
+// settleOrWait sends settles, or keeps them until a number of publishes are done. The mutex is held.
+func (s *settler) settleOrWait(publishes uint64, list []unacked, how action) {
 	for i := range list {
 		if publishes <= s.stored {
 			s.settle(&list[i], how, true)

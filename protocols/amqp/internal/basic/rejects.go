@@ -1,0 +1,118 @@
+package basic
+
+import "time"
+
+// When pika stops a consumer, it rejects each prefetched message with requeue, sends basic.cancel, and then
+// rejects the deliveries that have crossed the cancel. The program has seen none of these messages, so they
+// must not open a circuit breaker or reach a failure limit. Only the cancel tells them from failures:
+//
+//   - The first reject of a run is sent at once and counts, so a worker that rejects a poison message and exits
+//     still brings it to the failure limit.
+//   - The rejects that follow it closely are held. The cancel of their consumer returns them without a failure.
+//     Any other method, or the end of their wait, sends them as failures.
+//   - After the cancel, the rejects of messages behind the one that has counted are no failures either.
+
+const (
+	// shortRunWait is how long a few rejects are held.
+	shortRunWait = 50 * time.Millisecond
+	// A run with longRun held rejects may be waiting for TCP's next window, so it gets longRunWait for a
+	// round trip, and waitPerReject to transmit each of them, up to maxRunWait.
+	longRun       = 8
+	longRunWait   = 500 * time.Millisecond
+	waitPerReject = time.Millisecond
+	maxRunWait    = 5 * time.Second
+)
+
+// rejectRun is a series of basic.reject with requeue for one consumer, without another method between them.
+// The settler's mutex guards it.
+type rejectRun struct {
+	consumer *consumer
+	counted  uint64    // the tag of the first reject
+	held     []unacked // the others
+	after    uint64    // number of publishes before the run
+	timer    *time.Timer
+
+	// The first held reject sets these again, because the one before it may be the program's own.
+	began   time.Time
+	lastTag uint64 // of the channel; a client that rejects a later message is still consuming
+}
+
+// timeLeft returns for how much longer the rejects are held.
+func (r *rejectRun) timeLeft() time.Duration {
+	wait := shortRunWait
+	if len(r.held) >= longRun {
+		wait = min(longRunWait+time.Duration(len(r.held))*waitPerReject, maxRunWait)
+	}
+	return wait - time.Since(r.began)
+}
+
+// requeueRejected returns the message of a consumer after basic.reject with requeue, as soon as a number of
+// publishes are done. lastTag is the latest tag of the channel.
+func (s *settler) requeueRejected(publishes uint64, u unacked, lastTag uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := u.consumer
+	if r := s.run; r != nil && r.consumer == c && u.tag <= r.lastTag {
+		if len(r.held) == 0 {
+			r.began, r.lastTag = time.Now(), lastTag
+		}
+		r.held = append(r.held, u)
+		return
+	}
+	s.endRun()
+	how := requeue
+	switch {
+	case !c.cancelled:
+		r := &rejectRun{consumer: c, counted: u.tag, after: publishes, began: time.Now(), lastTag: lastTag}
+		r.timer = time.AfterFunc(shortRunWait, func() { s.checkRun(r) })
+		s.run = r
+	case c.countedTag == 0:
+		c.countedTag = u.tag
+	case u.tag > c.countedTag:
+		how = giveBack
+	}
+	s.settleOrWait(publishes, []unacked{u}, how)
+}
+
+// checkRun ends a run whose time is up, and otherwise plans the next check.
+func (s *settler) checkRun(r *rejectRun) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.run != r {
+		return
+	}
+	if left := r.timeLeft(); left > 0 {
+		r.timer.Reset(left)
+	} else {
+		s.endRun()
+	}
+}
+
+// sendRejects sends the held rejects as failures.
+func (s *settler) sendRejects() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.endRun()
+}
+
+// endRun is sendRejects while the mutex is held.
+func (s *settler) endRun() {
+	if r := s.run; r != nil {
+		s.run = nil
+		r.timer.Stop()
+		s.settleOrWait(r.after, r.held, requeue)
+	}
+}
+
+// noteCancel notes that the client cancels a consumer, and returns its held rejects. The caller must settle them.
+func (s *settler) noteCancel(c *consumer) (held []unacked) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.cancelled = true
+	if r := s.run; r != nil && r.consumer == c {
+		c.countedTag = r.counted
+		held, r.held = r.held, nil
+	}
+	s.endRun()
+	return held
+}
