@@ -137,7 +137,7 @@ func TestRetries(t *testing.T) {
 	for _, c := range []struct {
 		rate         float64
 		groups, want int
-	}{{200, 0, 3}, {0.5, 0, 6}, {1.0 / 60, 0, 10}, {200, 5, 12}, {200, 1, 10}} {
+	}{{200, 0, 3}, {0.5, 0, 6}, {1.0 / 60, 0, 10}, {200, 5, 12}, {200, 1, 33}} {
 		n := Needs{Rate: c.rate, Groups: c.groups, DownstreamAway: 30 * time.Minute}
 		require.Equal(t, c.want, breakerFailures(client.QueueSettings{}, &n), "%+v", c)
 	}

@@ -87,7 +87,7 @@ func shortestDelay(p client.RetryPolicy, failures int) time.Duration {
 	return longest - longest/api.RetrySpread
 }
 
-// breakerFailures returns how many failures the first message of an outage has at most with a circuit breaker.
+// breakerFailures returns how many failures of an outage count against one message at most, with a circuit breaker.
 // The breaker opens at ten failures of at least two messages. Then one failure counts every few minutes, and
 // is shared among the messages that can be probes.
 func breakerFailures(s client.QueueSettings, n *Needs) int {

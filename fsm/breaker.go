@@ -13,7 +13,7 @@ import (
 //     does a message that fails alone on its way to the failure limit.
 //  2. It delivers a probe after each pause, and does not wait for the result. The pause grows up to 10 s.
 //     After such a pause without a failure the probes double, for workers that settle late or in batches.
-//  3. Probes alternate between the newest and the oldest message with the fewest attempts, see probe.go.
+//  3. Probes are the messages with the fewest attempts, see probe.go.
 //  4. Unless it is closed, a failure counts against its message only if none has counted for five minutes.
 //     In a message group or an exclusive queue, where the message holds up others, this is one minute.
 //  5. Any ack closes it, unless an operator has opened it.
@@ -21,6 +21,7 @@ import (
 //     message reaches the failure limit, unless it has had 50 attempts.
 //  7. Each consumer has a breaker of its own, so that a broken worker gets only probes. While the queue's
 //     breaker is open, no failure votes against a consumer. The ack that ends an outage closes all breakers.
+//  8. Messages that a consumer keeps while later ones fail count in its favour, see breaker_late.go.
 //
 // The state is open during a pause, and half open while a probe waits for a message or a consumer.
 // breaker_old.go has the rules of machine versions 1 to 5.
@@ -55,11 +56,12 @@ type breaker struct {
 	round  uint32 // number of probes in the last round
 	spent  uint32 // half open: those that were delivered; before version 6, those that succeeded
 	silent bool   // nothing has failed since the round began
-	newest bool   // the next probe is the newest message
+	newest bool   // this round probes with the newest message; the first one does not
 
 	countedAt  int64 // when a failure last counted against a message
 	spareUntil int64 // rule 6
 
+	lateAcks
 	old oldBreaker
 }
 
@@ -182,6 +184,12 @@ func (s *state) recordFailure(q *queue, c *consumer, l *lease, e *ending) (count
 	}
 	if c.breaker == nil && !c.isTake() {
 		c.breaker = s.newBreaker()
+		c.breaker.passedToken = b.ackToken
+	}
+	if own := c.breaker; own != nil {
+		passed := c.pass(q, l)
+		s.recordPassed(own, timerConsumerBreaker, c.serial, passed)
+		s.recordPassed(b, timerBreaker, q.id, passed)
 	}
 	deciding := b
 	if b.isClosed() && !c.breaker.isClosed() {
@@ -228,17 +236,20 @@ func (b *breaker) stopDoubling() {
 
 // vote counts a failure in a closed breaker, and reports whether it must open.
 func (b *breaker) vote(q *queue, l *lease, e *ending) (trips bool) {
+	if l.attempts == 1 {
+		b.doubt = min(b.doubt+2, doubtMax)
+	}
 	if !b.isClosed() {
 		return false
 	}
 	b.downstream++
-	if !e.downstream {
+	if !e.downstream || b.acksLate() {
 		b.downstream = 0
 	}
-	if l.attempts == 1 || l.lastToken > b.ackToken {
+	if l.attempts == 1 || (l.lastToken > b.ackToken && !b.acksLate()) {
 		alone := e.failed && q.settings.FailureLimit > 0 && l.id() == b.lastVoter
 		b.votes, b.lastVoter = b.votes+1, l.id()
-		trips = b.votes >= api.BreakerFailures && !alone
+		trips = b.votes >= api.BreakerFailures && !alone && (!b.acksLate() || b.doubt == doubtMax)
 	}
 	return trips || b.downstream >= breakerDownstream
 }
@@ -265,6 +276,7 @@ func (s *state) endPause(b *breaker, kind timerKind, id uint64) {
 	if b.silent && b.pauseMillis >= api.BreakerOpenMillis {
 		round = min(2*b.round, probesMax)
 	}
+	b.newest = !b.silent && !b.newest
 	b.state, b.round, b.silent = api.BreakerHalfOpen, round, true
 }
 
@@ -295,7 +307,7 @@ func (s *state) spendProbe(b *breaker, kind timerKind, id uint64) {
 	if !b.isHalfOpen() {
 		return
 	}
-	b.spent, b.newest = b.spent+1, !b.newest
+	b.spent++
 	if b.probesLeft() == 0 {
 		b.pauseMillis = api.NextProbePause(b.pauseMillis, b.rejected)
 		s.pauseBreaker(b, kind, id)

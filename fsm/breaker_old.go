@@ -136,7 +136,7 @@ func (s *state) convertBreakers() {
 			b.state, b.byHand = api.BreakerIsOpen, true
 		case !was.isClosed():
 			b.votes, b.downstream, b.lastError, b.lastErrorMillis = was.old.failures(), was.downstream, was.lastError, was.lastErrorMillis
-			b.newest, b.countedAt = true, s.clock.LeaseMillis
+			b.doubt, b.newest, b.countedAt = doubtMax, true, s.clock.LeaseMillis
 			s.endPause(b, timerBreaker, q.id)
 			s.deliverLater(q)
 		}

@@ -22,6 +22,9 @@ func (s *checker) isValidBreaker(b *breaker) bool {
 	if b.pauseMillis < api.MinProbePauseMillis || b.pauseMillis > api.RejectPauseMillis || b.round > probesMax || b.old != (oldBreaker{}) {
 		return false
 	}
+	if b.doubt < -doubtMax || b.doubt > doubtMax || b.passed < 0 || b.passed > api.MaxCreditMessages {
+		return false
+	}
 	if b.until < 0 || b.countedAt < 0 || b.countedAt > s.clock.LeaseMillis || b.ackToken > s.tokens || (b.silent && b.round == 0) {
 		return false
 	}

@@ -6,8 +6,9 @@ import (
 )
 
 // A half-open breaker must find a healthy message among the poison messages that may have opened it. So it prefers
-// the messages with the fewest attempts, and takes the newest and the oldest of them in turn: a burst of poison is
-// at one end of the queue. A message group offers only its first message, and so does an exclusive queue.
+// the messages with the fewest attempts. While probes fail, it takes the oldest and the newest of them in turn: a
+// burst of poison is at one end of the queue. A message group offers only its first message, and so does an
+// exclusive queue.
 
 // probeSearchMax bounds the messages among which a probe is chosen.
 const probeSearchMax = 1000
@@ -77,14 +78,17 @@ func (x *probeSearch) searchTenant(q *queue, name string) {
 
 // search looks at one end of a subqueue. Messages with a delay or a TTL are not packed, even if they are untried.
 func (x *probeSearch) search(list *readyList, n uint32) {
-	scan, end := list.returned.Scan, list.packed.front
-	if x.newest {
-		scan, end = list.returned.Reverse, list.packed.back
-	}
-	scan(func(sequence uint64, m message) bool {
+	visit := func(sequence uint64, m message) bool {
 		x.consider(n, sequence, m)
 		return x.left > 0 && m.attempts > 0
-	})
+	}
+	end := list.packed.front
+	if x.newest {
+		list.returned.Descend(maxSequence, visit)
+		end = list.packed.back
+	} else {
+		list.returned.Scan(visit)
+	}
 	if sequence, p, ok := end(); ok {
 		x.consider(n, sequence, p.message())
 	}

@@ -25,8 +25,9 @@ func (b *breaker) append(to []byte, v command.Version) []byte {
 		to = wire.AppendUint(to, uint64(*n))
 	}
 	if v.ProbesWithoutResults() {
-		to = wire.AppendUint(wire.AppendUint(to, b.lastVoter.index), b.ackToken)
+		to = wire.AppendUint(wire.AppendUint(wire.AppendUint(to, b.lastVoter.index), b.ackToken), b.passedToken)
 		to = wire.AppendInt(wire.AppendInt(to, b.countedAt), b.spareUntil)
+		to = wire.AppendInt(wire.AppendInt(to, int64(b.passed)), int64(b.doubt))
 		to = wire.AppendBool(wire.AppendBool(wire.AppendBool(to, b.rejected), b.silent), b.newest)
 	} else {
 		to = wire.AppendArrayLen(to, int(b.old.running))
@@ -52,8 +53,9 @@ func (x *restorer) breaker(c *wire.Cursor, kind timerKind, id uint64) *breaker {
 		*n = c.Uint32()
 	}
 	if v.ProbesWithoutResults() {
-		b.lastVoter.index, b.ackToken = c.Uint(), c.Uint()
+		b.lastVoter.index, b.ackToken, b.passedToken = c.Uint(), c.Uint(), c.Uint()
 		b.countedAt, b.spareUntil = readDeadline(c), readDeadline(c)
+		b.passed, b.doubt = c.Int32(), c.Int32()
 		b.rejected, b.silent, b.newest = c.Bool(), c.Bool(), c.Bool()
 	} else {
 		for range c.ArrayLen(oldRoundMax) {

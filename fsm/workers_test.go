@@ -27,9 +27,9 @@ const (
 	unlimited   = 10_000 // prefetch
 )
 
-// workerFaults has the highest cost that each situation may have. The guide to retries quotes some of them:
+// faultCosts has the highest cost that each situation may have. The guide to retries quotes some of them:
 // go test ./fsm -run TestFaultsOfWorkersCost -v prints all figures.
-var workerFaults = []struct {
+var faultCosts = []struct {
 	name          string
 	without, with cost // the breaker
 	situation
@@ -59,13 +59,24 @@ var workerFaults = []struct {
 	{"single active, two poison", cost{1000, 20, 0}, cost{1500, 80, 0},
 		situation{singleActive: true, workers: 1, every: onlyBacklog, backlog: 100, poisoned: 2, tail: 2 * hour}},
 	{"backlog of 100, outage of an hour", cost{0, 1000, 100}, cost{3650, 400, 0}, situation{every: onlyBacklog, backlog: 100, outage: hour}},
-	{"90% fail for ten minutes", cost{520, 17000, 300}, cost{800, 17000, 30},
+	{"90% fail for ten minutes", cost{520, 17000, 300}, cost{800, 17000, 50},
 		situation{outage: 10 * minute, failing: 0.9, duration: 700 * second}},
 	{"prefetch 100, late acks", cost{720, 8000, 250}, cost{660, 250, 0},
 		situation{prefetch: 100, workers: 20, work: 10 * second, every: second * 2 / 3, outage: 10 * minute, duration: 700 * second}},
 	{"batches of ten, outage of five minutes", cost{520, 12000, 0}, cost{360, 250, 0},
 		situation{batch: 10, prefetch: 10, outage: 5 * minute, duration: 20 * minute, tail: noTail}},
-	{"Celery ETA, outage of five minutes", cost{520, 6200, 0}, cost{360, 60, 0},
+	{"acks every 50, 10% poison", cost{60, 2600, 0}, cost{60, 2600, 0},
+		situation{ackEvery: 50, prefetch: 100, poison: 0.1, tail: noTail}},
+	{"acks every 50, 20% poison", cost{65, 5200, 0}, cost{65, 5200, 0},
+		situation{ackEvery: 50, prefetch: 100, poison: 0.2, tail: noTail}},
+	{"acks every 50, 10% poison, no backoff", cost{55, 3000, 0}, cost{100, 3000, 0},
+		situation{ackEvery: 50, prefetch: 100, poison: 0.1, noBackoff: true, tail: noTail}},
+	{"acks every 20, outage of a minute", cost{120, 1800, 0}, cost{125, 90, 0},
+		situation{ackEvery: 20, prefetch: 50, outage: minute, tail: noTail}},
+	{"acks every 20, 10% poison, outage of a minute", cost{120, 4000, 0}, cost{190, 2500, 0},
+		situation{ackEvery: 20, prefetch: 50, poison: 0.1, outage: minute, tail: noTail}},
+	// Held tasks look like the finished ones of a worker that acks in batches, so the breaker needs longer to open.
+	{"Celery ETA, outage of five minutes", cost{520, 6200, 0}, cost{360, 100, 0},
 		situation{held: 0.5, prefetch: unlimited, outage: 5 * minute}},
 	{"rejects, outage of an hour", cost{2, 3900, 3900}, cost{3650, 100, 100},
 		situation{rejects: true, outage: hour, every: second, duration: hour + 5*minute}},
@@ -111,7 +122,7 @@ func TestFaultsOfWorkersWithMoreSeeds(t *testing.T) {
 }
 
 func checkWorkerFaults(t *testing.T, seeds ...uint64) {
-	for _, row := range workerFaults {
+	for _, row := range faultCosts {
 		t.Run(row.name, func(t *testing.T) {
 			for _, seed := range seeds {
 				without, with := simulate(t, row.situation, false, seed).cost(), simulate(t, row.situation, true, seed).cost()

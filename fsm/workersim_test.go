@@ -50,6 +50,7 @@ type situation struct {
 	workers    int
 	prefetch   uint32
 	batch      int           // a worker handles and settles so many messages together
+	ackEvery   int           // a worker nacks at once, and acks when so many messages have succeeded
 	work       time.Duration // mean time of a job
 	broken     int           // workers that fail every job from faultsBegin on
 	hung       int           // workers that settle nothing from faultsBegin on
@@ -84,7 +85,8 @@ type worker struct {
 	consumer uint32
 	busy     bool
 	buffer   []Effect
-	handled  int // acked messages
+	done     []Effect // and not acked yet
+	handled  int      // acked messages
 }
 
 type workerEvent struct {
@@ -290,11 +292,18 @@ func (w *workerSim) start(k *worker) {
 		takes = time.Duration(float64(w.work) * (0.5 + w.random.Float64()))
 	}
 	w.after(takes+roundTrip, func() {
-		if !ok && w.random.Float64() < w.crashes {
+		switch {
+		case ok:
+			k.done = append(k.done, batch...)
+		case w.random.Float64() < w.crashes:
 			w.apply(&command.DetachNode{Node: fmt.Sprint("n", k.number)})
 			w.connect(k)
-		} else {
-			w.settle(k, batch, ok)
+		default:
+			w.settle(k, batch, false)
+		}
+		if done := k.done; len(done) >= max(1, w.ackEvery) {
+			k.done = nil
+			w.settle(k, done, true)
 		}
 		k.busy = false
 		w.start(k)

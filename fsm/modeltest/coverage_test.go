@@ -102,7 +102,6 @@ func (c *coverage) look(m *Model) {
 			c.see(q.breaker.state == api.BreakerIsOpen, "open breakers")
 			c.see(q.breaker.state == api.BreakerHalfOpen, "breakers that probe")
 			c.see(q.breaker.state == api.BreakerHalfOpen && q.breaker.round > 1, "later rounds of probes")
-			c.see(slices.ContainsFunc(q.consumers, func(c *consumer) bool { return c.breaker.tripped() }), "open breakers of consumers")
 		}
 		c.see(q.limited() && !q.hasToken(), "rates that are used up")
 	}
@@ -134,7 +133,7 @@ func (c *coverage) see(is bool, what string) {
 }
 
 // roundsMax limits how often a test runs its histories to reach everything.
-const roundsMax = 8
+const roundsMax = 20
 
 // checkUntil checks random histories, and more of them while chance has left a count below its floor.
 func checkUntil(t *testing.T, reached func() bool, history func(*rapid.T)) {

@@ -146,7 +146,7 @@ func (x *reasons) some(kind string, n uint64) { x.add(n > 0, fsm.ExplainedCause{
 // consumerCauses adds the causes why no consumer can get the next message.
 func (q *queue) consumerCauses(all *reasons) {
 	next := q.nextMessage()
-	var members, live, standby, full, held, alone, unacked, others, paused, unsettled uint64
+	var members, live, standby, full, held, alone, unacked, others, paused, failing, unsettled uint64
 	for _, c := range q.consumers {
 		switch {
 		case c.closing:
@@ -161,6 +161,7 @@ func (q *queue) consumerCauses(all *reasons) {
 			continue
 		}
 		live++
+		failing += onlyIf(c.breaker.tripped(), uint64(1))
 		used := len(c.held) + len(c.untaken)
 		unsettled += uint64(used)
 		switch {
@@ -180,7 +181,7 @@ func (q *queue) consumerCauses(all *reasons) {
 	}
 	all.add(members == 0 && !q.isForwarded(), fsm.ExplainedCause{Kind: api.ExplainNoConsumer})
 	all.add(members > 0 && live+standby == 0, fsm.ExplainedCause{Kind: api.ExplainConsumersDetached, Count: members})
-	all.add(paused > 0 && q.breaker.allows(), fsm.ExplainedCause{Kind: api.ExplainConsumerBreaker, Count: paused, Of: live})
+	all.add(paused > 0 && q.breaker.allows(), fsm.ExplainedCause{Kind: api.ExplainConsumerBreaker, Count: failing, Of: live})
 	aside := uint64(len(q.setAside()))
 	if q.readyWithoutReservation()+aside > 0 && full+alone+unacked+others+paused == live {
 		all.add(full > 0, fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: full, Of: live, Held: held})

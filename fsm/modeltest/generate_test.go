@@ -59,6 +59,7 @@ type generator struct {
 	group     string // if not empty, the group of all messages that are published
 	crashes   bool   // most commands are from crashCommand
 	ordered   bool   // with crashes: that queue waits for its retries
+	outage    bool   // most are from outageCommand
 	letters   bool   // many are from letterCommand
 	reordered bool   // this entry has changed the order of deliveries of groups
 }
@@ -162,6 +163,9 @@ func (g *generator) again(t *rapid.T, c Command) Command {
 }
 
 func (g *generator) newCommand(t *rapid.T) Command {
+	if g.outage && percent(t, "about the outage") < 97 {
+		return g.outageCommand(t)
+	}
 	if g.crashes && percent(t, "about crashes") < 85 {
 		return g.crashCommand(t)
 	}

@@ -19,12 +19,14 @@ type breakerV6 struct {
 	rejected   bool // the last failure
 	failed     bool // something has failed since the last round began, or no round has
 	newest     bool
+
+	passed, doubt int
+	passedToken   uint64
 }
 
 func (b *breaker) tripped() bool { return b != nil && b.state != api.BreakerClosed }
 
-// recordInBreakers counts the end of a lease that the consumer still holds, and reports whether a failure counts
-// for the message.
+// recordInBreakers counts the end of a lease, and reports whether a failure counts for the message.
 func (m *Model) recordInBreakers(c *consumer, msg *message, e ending) (counts bool) {
 	q, now := c.queue, m.clock.LeaseMillis
 	b := q.breaker
@@ -44,6 +46,12 @@ func (m *Model) recordInBreakers(c *consumer, msg *message, e ending) (counts bo
 		return false
 	case c.breaker == nil && !c.isTake():
 		c.breaker = m.newBreaker()
+		c.breaker.passedToken = b.ackToken
+	}
+	if c.breaker != nil {
+		n := c.passedBy(msg)
+		m.addPassed(c.breaker, n)
+		m.addPassed(b, n)
 	}
 	counts = true
 	if i := slices.IndexFunc([]*breaker{b, c.breaker}, (*breaker).tripped); i >= 0 {
@@ -66,18 +74,44 @@ func (m *Model) recordInBreakers(c *consumer, msg *message, e ending) (counts bo
 	return counts
 }
 
+// passedBy returns how many first attempts a consumer has got since its last failed lease, and still holds.
+func (c *consumer) passedBy(failed *message) (n int) {
+	b := c.breaker
+	if failed.token <= b.passedToken {
+		return -onlyIf(failed.attempts == 1, 1)
+	}
+	before := slices.DeleteFunc(slices.Clone(c.held), func(msg *message) bool { return msg.token > failed.token })
+	for _, msg := range before[max(0, len(before)-20):] {
+		n += onlyIf(msg.token > b.passedToken && msg.attempts == 1, 1)
+	}
+	b.passedToken = failed.token
+	return n
+}
+
+func (m *Model) addPassed(b *breaker, n int) {
+	b.passed, b.doubt = max(0, b.passed+n), max(-20, b.doubt-max(0, n))
+	if was := *b; b.tripped() && b.passed >= 3 && b.doubt <= 0 {
+		*b = *m.newBreaker()
+		b.passed, b.doubt, b.passedToken, b.spareUntil = was.passed, was.doubt, was.passedToken, was.spareUntil
+	}
+}
+
 func (m *Model) fail(b *breaker, q *queue, msg *message, e ending, mayVote bool) {
 	b.lastError, b.lastErrorMillis, b.rejected = m.truncate(e.text), m.clock.WallMillis, e.destination == dead
 	b.endRounds()
+	if mayVote && msg.attempts == 1 {
+		b.doubt = min(20, b.doubt+2)
+	}
 	if b.tripped() || !mayVote {
 		return
 	}
-	b.downstream = onlyIf(e.outcome == downstream, b.downstream+1)
+	prompt := b.passed < 3
+	b.downstream = onlyIf(e.outcome == downstream && prompt, b.downstream+1)
 	opens := b.downstream == downstreamMax
-	if msg.attempts == 1 || msg.lastToken > b.ackToken {
+	if msg.attempts == 1 || (prompt && msg.lastToken > b.ackToken) {
 		b.outcomes = append(b.outcomes, true)
 		limited := e.failed && q.settings.FailureLimit != api.FailureLimitUnlimited
-		opens = opens || (len(b.outcomes) >= outcomesMin && (!limited || b.voter != msg.id))
+		opens = opens || (len(b.outcomes) >= outcomesMin && (!limited || b.voter != msg.id) && (prompt || b.doubt == 20))
 		b.voter = msg.id
 	}
 	if opens {
@@ -127,7 +161,7 @@ func (m *Model) endPause(b *breaker) {
 		round = min(2*b.round, 1024)
 	}
 	b.begin(round)
-	b.failed = false
+	b.newest, b.failed = b.failed && !b.newest, false
 }
 
 // sendProbe counts a delivery.
@@ -135,7 +169,7 @@ func (m *Model) sendProbe(b *breaker) {
 	if !b.probing() {
 		return
 	}
-	b.running, b.newest = b.running+1, !b.newest
+	b.running++
 	if b.running == b.round {
 		b.length = min(b.length*3/2, max(10_000, onlyIf(b.rejected, uint32(60_000))))
 		b.state, b.until, b.running = api.BreakerIsOpen, m.clock.LeaseMillis+int64(b.length), 0
@@ -184,7 +218,7 @@ func (m *Model) convertBreakers() {
 			b.state, b.byHand = api.BreakerIsOpen, true
 		} else if was.tripped() {
 			b.outcomes, b.downstream = make([]bool, was.failures()), was.downstream
-			b.lastError, b.lastErrorMillis, b.newest, b.countedAt = was.lastError, was.lastErrorMillis, true, m.clock.LeaseMillis
+			b.lastError, b.lastErrorMillis, b.doubt, b.countedAt = was.lastError, was.lastErrorMillis, 20, m.clock.LeaseMillis
 			b.begin(1)
 		}
 	}

@@ -186,10 +186,10 @@ func (m *Model) endLease(msg *message, e ending) {
 	q := c.queue
 	attempt := api.Attempt{AtMs: m.clock.WallMillis, Session: c.session.id, Consumer: c.number, Token: msg.token, Error: m.truncate(e.text)}
 	probe := msg.probe
+	c.drop(msg)
 	if m.version >= 6 {
 		e.uncounted = !m.recordInBreakers(c, msg, e)
 	}
-	c.drop(msg)
 	m.updateAvailable(c)
 	if next := c.reservedMessage(); e.destination != done && next != nil && next.subqueue == msg.subqueue && msg.subqueue.group != "" {
 		m.unreserve(c)

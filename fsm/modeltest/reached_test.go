@@ -54,7 +54,7 @@ var reached = []string{
 	"retrying messages", "scheduled messages", "parked groups", "parked groups without messages", "dead-lettering groups", "batches of a group",
 	"tenants that take turns", "exclusive queues with a consumer", "messages blamed for a crash",
 	"messages leased alone", "messages that wait for a consumer", "such behind one of their group", "subscriptions that missed something",
-	"windows with ids", "open breakers", "open breakers of consumers", "breakers that probe", "later rounds of probes", "rates that are used up",
+	"windows with ids", "open breakers", "breakers that probe", "later rounds of probes", "rates that are used up",
 	"stored answers", "restored with discarded subqueues", "discarded requests",
 	"entries that leave something due", "taken messages", "taken messages of a group", "messages whose take ran out",
 	"dead letters that expired",

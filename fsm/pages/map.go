@@ -120,12 +120,12 @@ func (m *Map[V]) Scan(visit func(key uint64, v V) bool) {
 	}
 }
 
-// Reverse is like Scan, from the highest key down.
-func (m *Map[V]) Reverse(visit func(key uint64, v V) bool) {
-	m.pages.Reverse(func(n uint64, p *page[V]) bool {
+// Descend is like Scan, from the highest key that is at most pivot downwards.
+func (m *Map[V]) Descend(pivot uint64, visit func(key uint64, v V) bool) {
+	m.pages.Descend(pivot/perPage, func(n uint64, p *page[V]) bool {
 		for left, rank := p.used, p.len()-1; left != 0; rank-- {
-			key := uint64(bits.Len32(left) - 1)
-			if !visit(n*perPage+key, p.at(rank)) {
+			key := n*perPage + uint64(bits.Len32(left)-1)
+			if key <= pivot && !visit(key, p.at(rank)) {
 				return false
 			}
 			left &^= bit(key)

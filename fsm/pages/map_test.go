@@ -31,6 +31,17 @@ func (p pair) check(t *rapid.T) {
 	if !slices.Equal(scanned, keys) {
 		t.Fatalf("keys %d, want %d", scanned, keys)
 	}
+	if n := (len(keys) + 1) / 2; n > 0 {
+		var below []uint64
+		p.m.Descend(keys[n-1], func(key, v uint64) bool {
+			below = append(below, key)
+			return p.want[key] == v
+		})
+		slices.Reverse(below)
+		if !slices.Equal(below, keys[:n]) {
+			t.Fatalf("keys up to %d: %d, want %d", keys[n-1], below, keys[:n])
+		}
+	}
 	low, _, ok := p.m.Min()
 	high, _, also := p.m.Max()
 	if ok != (len(keys) > 0) || also != ok || ok && (low != keys[0] || high != keys[len(keys)-1]) {
