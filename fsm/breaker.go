@@ -243,7 +243,7 @@ func (b *breaker) vote(q *queue, l *lease, e *ending) (trips bool) {
 		return false
 	}
 	b.downstream++
-	if !e.downstream || b.acksLate() {
+	if !e.downstream {
 		b.downstream = 0
 	}
 	if l.attempts == 1 || (l.lastToken > b.ackToken && !b.acksLate()) {

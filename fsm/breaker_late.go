@@ -27,7 +27,7 @@ type lateAcks struct {
 func (x *lateAcks) acksLate() bool { return x.passed >= passedMin }
 
 // pass returns how many messages of a consumer a failed lease passes, at most doubtMax. It returns -1 if the lease
-// was passed itself, as happens to handlers that run concurrently.
+// was passed itself, as happens to the threads of an AMQP worker, whose number is not known.
 func (c *consumer) pass(q *queue, failed *lease) (passed int32) {
 	after, left := c.breaker.passedToken, doubtMax
 	if failed.token <= after && failed.attempts == 1 {
@@ -42,7 +42,7 @@ func (c *consumer) pass(q *queue, failed *lease) (passed int32) {
 		left--
 		return l.token > after && left > 0
 	})
-	return passed
+	return max(0, passed-int32(c.concurrency-1)) // its other handlers may still work on these
 }
 
 // recordPassed adds the result of pass to a breaker. The kind of its timer and the ID name its owner.

@@ -8,6 +8,26 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// Messages that other handlers of a consumer still work on are no sign of late acks.
+func TestConcurrentHandlersThatFailInAnyOrderOpenTheBreaker(t *testing.T) {
+	const handlers = 16
+	d := newDriver(t)
+	d.do(&command.SetVersion{Version: command.VersionCurrent})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{Breaker: true, FailureLimit: 1}})
+	d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 1, CreditMessages: handlers, Concurrency: handlers})
+	d.publish("q", handlers)
+	for i, n := range []uint64{1, 2, 3, 7, 4, 16, 15, 14, 5, 6, 13, 12, 11, 10, 9, 8} {
+		it := api.SettleItem{Incarnation: 1, Place: n, Token: n, Action: api.ActionNack, Reason: api.ReasonMessage}
+		if i < breakerDownstream {
+			it.Reason = api.ReasonDownstream
+		}
+		d.ok(&command.Settle{OpHeader: d.op(), Items: []api.SettleItem{it}})
+	}
+	if q := d.queue("q"); q.Breaker.State != api.BreakerIsOpen || q.Dead > 0 {
+		t.Fatalf("%d dead letters, %+v", q.Dead, q.Breaker)
+	}
+}
+
 // A breaker remembers what opened it and the last error, also in a restored state, until it
 // is closed.
 func TestBreakerRemembersItsCause(t *testing.T) {

@@ -50,6 +50,7 @@ type situation struct {
 	workers    int
 	prefetch   uint32
 	batch      int           // a worker handles and settles so many messages together
+	threads    bool          // a worker handles all its messages at once, and a failure takes up to two seconds
 	ackEvery   int           // a worker nacks at once, and acks when so many messages have succeeded
 	work       time.Duration // mean time of a job
 	broken     int           // workers that fail every job from faultsBegin on
@@ -285,11 +286,13 @@ func (w *workerSim) start(k *worker) {
 		return
 	}
 	batch := k.buffer[:w.batch]
-	k.buffer, k.busy = k.buffer[w.batch:], true
+	k.buffer, k.busy = k.buffer[w.batch:], !w.threads
 	ok := !w.isDown(k) && !slices.ContainsFunc(batch, func(e Effect) bool { return w.jobs[e.Place].poison })
 	takes := failTime
 	if ok {
 		takes = time.Duration(float64(w.work) * (0.5 + w.random.Float64()))
+	} else if w.threads {
+		takes = time.Duration(w.random.Int64N(int64(2 * time.Second)))
 	}
 	w.after(takes+roundTrip, func() {
 		switch {

@@ -85,7 +85,7 @@ func (c *consumer) passedBy(failed *message) (n int) {
 		n += onlyIf(msg.token > b.passedToken && msg.attempts == 1, 1)
 	}
 	b.passedToken = failed.token
-	return n
+	return max(0, n+1-int(c.options.Concurrency))
 }
 
 func (m *Model) addPassed(b *breaker, n int) {
@@ -106,7 +106,7 @@ func (m *Model) fail(b *breaker, q *queue, msg *message, e ending, mayVote bool)
 		return
 	}
 	prompt := b.passed < 3
-	b.downstream = onlyIf(e.outcome == downstream && prompt, b.downstream+1)
+	b.downstream = onlyIf(e.outcome == downstream, b.downstream+1)
 	opens := b.downstream == downstreamMax
 	if msg.attempts == 1 || (prompt && msg.lastToken > b.ackToken) {
 		b.outcomes = append(b.outcomes, true)
