@@ -71,7 +71,7 @@ var faultCosts = []struct {
 		situation{batch: 10, prefetch: 10, outage: 5 * minute, duration: 20 * minute, tail: noTail}},
 	{"acks every 50, 10% poison", cost{60, 2600, 0}, cost{60, 2600, 0},
 		situation{ackEvery: 50, prefetch: 100, poison: 0.1, tail: noTail}},
-	{"acks every 50, 20% poison", cost{65, 5200, 0}, cost{65, 5200, 0},
+	{"acks every 50 with 20% poison", cost{65, 5200, 0}, cost{65, 5200, 0},
 		situation{ackEvery: 50, prefetch: 100, poison: 0.2, tail: noTail}},
 	{"acks every 50, 10% poison, no backoff", cost{55, 3000, 0}, cost{100, 3000, 0},
 		situation{ackEvery: 50, prefetch: 100, poison: 0.1, noBackoff: true, tail: noTail}},
