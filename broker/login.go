@@ -92,6 +92,12 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 	return access.Principal{}, e
 }
 
+// AwaitUsers returns nil if Authenticate can decide, and otherwise the cause. It waits like Authenticate.
+func (b *Broker) AwaitUsers() error {
+	_, err := b.rules.await(b.ctx, true)
+	return err
+}
+
 // LoginFailed counts and audits a refused login. user is "" if it is not known.
 func (b *Broker) LoginFailed(user string, door Door, remote string, why error) {
 	b.metrics.failedLogins.WithLabelValues(string(door)).Inc()

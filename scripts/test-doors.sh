@@ -16,6 +16,8 @@ done
 for program in chromium curl haproxy jq openssl shellcheck; do
 	need $program command -v $program
 done
+need ruby-bunny /usr/bin/ruby -e 'require "bunny"'
+need syslog-ng-mod-amqp sh -c '/usr/sbin/syslog-ng --version | grep -q afamqp'
 need iproute2 command -v ip
 need nodejs command -v node
 need eslint test -x /usr/bin/eslint

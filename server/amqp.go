@@ -36,6 +36,14 @@ func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budg
 // amqpNode implements amqp.Node.
 type amqpNode struct{ httpAccess }
 
+func (n amqpNode) AwaitUsers() error {
+	b, err := n.broker()
+	if err != nil {
+		return err
+	}
+	return b.AwaitUsers()
+}
+
 func (n amqpNode) Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error) {
 	return n.login(broker.Credentials{Named: &broker.NamedSecret{Name: name, Secret: password, Confidential: confidential}}, remote)
 }

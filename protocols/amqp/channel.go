@@ -72,8 +72,12 @@ func (ch *openChannel) receive(f frame.Frame) error {
 	case *frame.TxSelect:
 		ch.transacts = true
 		ch.conn.transacts.Store(true)
+		ch.conn.mustRead.Store(true)
 	case *frame.BasicConsume, *frame.BasicGet:
 		ch.consumes.Store(true)
+		ch.conn.mustRead.Store(true)
+	case *frame.ConfirmSelect:
+		ch.conn.mustRead.Store(true)
 	}
 	ch.submit(command{method: m, size: len(f.Payload)})
 	return nil
@@ -98,6 +102,8 @@ func (ch *openChannel) decode(f frame.Frame) (m frame.Method, err error) {
 func (ch *openChannel) receiveWhileClosing(f frame.Frame) error {
 	ch.content.reset()
 	switch {
+	case is[*frame.BasicPublish](f):
+		ch.conn.port.metrics.discarded.Inc()
 	case is[*frame.ChannelOpen](f):
 		return frame.Errorf(frame.ChannelError, "second 'channel.open' seen")
 	case is[*frame.ChannelCloseOk](f) && ch.sentClose.Load() && !ch.closing:
@@ -269,9 +275,19 @@ func (ch *openChannel) finish() {
 	c.port.metrics.channels.Dec()
 	if f := ch.failure.Load(); f != nil {
 		c.port.metrics.count(f.Error)
+		ch.logFailure(f)
 		ch.sentClose.Store(true)
 		c.out.send(ch.number, nil, &frame.ChannelClose{Code: f.Code, Text: f.Text, Cause: f.cause})
 	}
+}
+
+// logFailure logs why the channel is closed. TimeOut has logged more, and passive declares ask whether a name exists.
+func (ch *openChannel) logFailure(f *failure) {
+	declares := f.cause == new(frame.QueueDeclare).ID() || f.cause == new(frame.ExchangeDeclare).ID()
+	if ch.timedOut.Load() || (declares && f.Code == frame.NotFound) {
+		return
+	}
+	ch.conn.port.o.Refusals.Log(slog.LevelWarn, "", fmt.Sprintf("AMQP channel closed: %d %s", f.Code, f.Text), ch.conn.peer.remote)
 }
 
 // Send implements channel.Sender.

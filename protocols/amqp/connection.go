@@ -3,6 +3,7 @@ package amqp
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -26,6 +27,8 @@ const (
 	cleanupTimeout = workTimeout + 3*time.Second
 	// goodbyeTimeout is for writing the last frame, and for the client's answer.
 	goodbyeTimeout = 2 * time.Second
+	// deafTimeout replaces it for a client that goes on publishing, and may never read.
+	deafTimeout = 100 * time.Millisecond
 	// lingerTimeout is for an evicted client to read the messages without acks that its socket has taken.
 	lingerTimeout = 30 * time.Minute
 )
@@ -62,6 +65,11 @@ type connection struct {
 	reserved int           // bytes of the frame that is being read; likewise
 
 	transacts atomic.Bool // a channel has asked for transactions
+	mustRead  atomic.Bool // a channel has asked for those, for confirms or for messages
+
+	discarded atomic.Int64    // publishes after the end
+	deaf      <-chan struct{} // closed at the first of them, unless the client must read
+	markDeaf  context.CancelFunc
 
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
@@ -91,6 +99,7 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	c := &connection{agreement: h.agreement, port: p, socket: s, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
 	c.ending, c.end = newSignal()
 	c.hurried, c.hurry = newSignal()
+	c.deaf, c.markDeaf = newSignal()
 	if err := c.openAccounts(); err != nil {
 		return nil, err
 	}
@@ -150,6 +159,9 @@ func (c *connection) run() {
 	c.linger(read)
 	_ = c.nc.Close()
 	running.Wait()
+	if n := c.discarded.Load(); n > 0 {
+		c.logEnd(fmt.Sprintf("messages that the client has published since then are discarded: %d", n))
+	}
 	c.setBlocked("") // for the metric; nothing is sent any more
 }
 
@@ -234,7 +246,8 @@ func (c *connection) closeSession() {
 }
 
 // sayGoodbye sends the last frames. It then leaves closing the socket to the client, if that is quick: some
-// clients take it for an error if the server is first, and others still write.
+// clients take it for an error if the server is first, and others still write. Publishers such as syslog-ng never
+// read, and lose every message until their socket fails, so they get only a moment.
 func (c *connection) sayGoodbye(read <-chan struct{}) {
 	defer c.out.close()
 	if c.lost.Load() && !c.isEvicted() {
@@ -255,6 +268,12 @@ func (c *connection) sayGoodbye(read <-chan struct{}) {
 		written := c.out.written.Load()
 		select {
 		case <-read:
+			return
+		case <-c.deaf:
+			select {
+			case <-read:
+			case <-time.After(deafTimeout):
+			}
 			return
 		case <-time.After(goodbyeTimeout):
 		}

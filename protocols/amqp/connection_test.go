@@ -2,6 +2,8 @@ package amqp
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -9,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
@@ -286,6 +289,71 @@ func TestAStoppingPortCloses320AndWaitsForNoClient(t *testing.T) {
 		require.Zero(s, time.Since(began))
 		s.port.Close()
 		require.LessOrEqual(s, time.Since(began), workTimeout+goodbyeTimeout)
+	})
+}
+
+func TestAPublisherThatNeverReadsLosesItsSocketAtOnce(t *testing.T) {
+	const every = 30 * time.Millisecond
+	for name, x := range map[string]struct {
+		asks  frame.Method
+		end   func(*scene)
+		after time.Duration
+	}{
+		"stop":          {nil, func(s *scene) { go s.port.Close() }, deafTimeout},
+		"operator":      {nil, func(s *scene) { s.options.ended(forced(errors.New("closed by an operator"))) }, deafTimeout},
+		"with confirms": {&frame.ConfirmSelect{}, func(s *scene) { go s.port.Close() }, goodbyeTimeout},
+		"with messages": {&frame.BasicConsume{}, func(s *scene) { go s.port.Close() }, goodbyeTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withScene(t, 8, func(s *scene) {
+				c := s.connect(usual)
+				if x.asks != nil {
+					c.send(1, x.asks)
+				}
+				synctest.Wait()
+				x.end(s)
+				synctest.Wait()
+				lost := 0
+				for ; ; lost++ {
+					if _, err := c.nc.Write(message(1, "k", "line")); err != nil {
+						break
+					}
+					time.Sleep(every)
+				}
+				require.EqualValues(s, x.after/every+1, lost)
+				require.Contains(s, s.logged(), fmt.Sprintf("are discarded: %d", lost))
+				var counted dto.Metric
+				require.NoError(s, s.port.metrics.discarded.Write(&counted))
+				require.EqualValues(s, lost, counted.GetCounter().GetValue())
+			})
+		})
+	}
+}
+
+func TestAPublisherThatReadsGetsTheReasonOfItsEnd(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.connect(usual)
+		s.set(func() { s.flushTime = time.Second })
+		go s.port.Close()
+		synctest.Wait()
+		c.write(message(1, "k", "late"))
+		c.wantClose(frame.ConnectionForced, "shutdown")
+	})
+}
+
+func TestChannelErrorsAreLoggedAtALimitedRate(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.connect(usual)
+		for range 3 {
+			for queue, code := range map[string]uint16{"missing": frame.NotFound, "other": frame.PreconditionFailed} {
+				c.send(1, &frame.QueueDeclare{Queue: queue})
+				c.wantChannelClose(1, code, "")
+				c.send(1, &frame.ChannelCloseOk{})
+				c.open(1)
+			}
+		}
+		require.Contains(s, s.logged(), "AMQP channel closed: 406 PRECONDITION_FAILED - inequivalent arg 'durable'")
+		require.Equal(s, 1, strings.Count(s.logged(), "\n"))
 	})
 }
 

@@ -103,6 +103,11 @@ func (h *handshake) run(s *socket) (*connection, error) {
 	if h.port.o.TLS.Required() && !h.peer.encrypted { // before the client sends its password
 		return nil, frame.Errorf(frame.AccessRefused, "this node requires TLS: use amqps://")
 	}
+	// Spring AMQP and Bunny take every refusal after connection.start for a wrong password, and never come back.
+	// This error is no *frame.Error, so the socket is only closed.
+	if err := h.port.o.Node.AwaitUsers(); err != nil {
+		return nil, errors.New("the node cannot check logins now: " + err.Error())
+	}
 	if err := h.start(s); err != nil {
 		return nil, err
 	}
@@ -229,6 +234,10 @@ func (h *handshake) refuse(e *frame.Error) {
 	}
 	_ = h.nc.SetDeadline(time.Now().Add(goodbyeTimeout)) // if it is closed, sending fails
 	if h.send(&frame.ConnectionClose{Code: e.Code, Text: e.Text, Cause: h.last}) == nil {
-		awaitCloseOk(h.frames, h.nc, func() { _ = h.send(&frame.ConnectionCloseOk{}) })
+		awaitCloseOk(h.frames, h.nc, func(f frame.Frame) {
+			if is[*frame.ConnectionClose](f) {
+				_ = h.send(&frame.ConnectionCloseOk{})
+			}
+		})
 	}
 }

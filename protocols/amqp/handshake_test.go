@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -128,6 +130,18 @@ func TestAnAddressThatMustWaitGetsACodeThatClientsRetry(t *testing.T) {
 		c := s.start()
 		c.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guessed\x00right"})
 		c.wantClose(frame.ConnectionForced, "try again")
+	})
+}
+
+func TestANodeThatCannotCheckLoginsClosesTheSocketWithoutAnAnswer(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		s.set(func() { s.notReady = transport.Errorf(api.CodeNoLeader, "it has not caught up") })
+		c := s.dial()
+		c.write([]byte(frame.Protocol))
+		c.wantEnd()
+		require.Contains(s, s.logged(), "it has not caught up")
+		s.set(func() { s.notReady = nil })
+		s.connect(usual)
 	})
 }
 

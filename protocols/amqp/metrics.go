@@ -12,6 +12,7 @@ import (
 type metrics struct {
 	channels, blocked, stalled prometheus.Gauge
 	errors, displaced          *prometheus.CounterVec
+	discarded                  prometheus.Counter
 	all                        []prometheus.Collector
 }
 
@@ -26,6 +27,9 @@ func newMetrics(ss *sockets, node Node) *metrics {
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ferry_amqp_errors_total", Help: "Channels and connections that the node has closed on --amqp, by reply code.",
 		}, []string{"code"}),
+		discarded: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "ferry_amqp_discarded_publishes_total", Help: "Publishes on --amqp that arrived after their channel or connection was closed. None was confirmed.",
+		}),
 		displaced: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ferry_amqp_displaced_connections_total",
 			Help: "Blocked connections on --amqp that were closed to admit new ones, by whether their client had departed. Their unconfirmed messages are lost.",
@@ -34,7 +38,7 @@ func newMetrics(ss *sockets, node Node) *metrics {
 	m.displaced.WithLabelValues("true")
 	m.displaced.WithLabelValues("false")
 	m.all = []prometheus.Collector{
-		m.channels, m.blocked, m.stalled, m.errors, m.displaced,
+		m.channels, m.blocked, m.stalled, m.errors, m.displaced, m.discarded,
 		prometheus.NewGaugeFunc(opts("connections", "Open connections on --amqp."), func() float64 { return float64(ss.count()) }),
 		prometheus.NewGaugeFunc(opts("connections_limit", "Limit of the connections on --amqp: the lowest by --connections, open files and free memory."), func() float64 {
 			return float64(min(ss.most, ss.count()+min(node.FreeConnections(), ss.memory.Admits(connectionBytes))))

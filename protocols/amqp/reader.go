@@ -40,10 +40,10 @@ func (r *patientReader) Read(b []byte) (int, error) {
 	return r.nc.Read(b)
 }
 
-// awaitCloseOk discards frames until connection.close-ok or the end of the socket. It calls onClose if
-// the client closes too. Closing a socket with unread bytes resets it, and the client could then miss
+// awaitCloseOk discards frames until connection.close-ok or the end of the socket. It passes each other
+// frame to discard. Closing a socket with unread bytes resets it, and the client could then miss
 // the last frames.
-func awaitCloseOk(frames *frame.Reader, nc net.Conn, onClose func()) {
+func awaitCloseOk(frames *frame.Reader, nc net.Conn, discard func(frame.Frame)) {
 	for {
 		f, err := frames.Next()
 		if _, garbled := errors.AsType[*frame.Error](err); garbled {
@@ -52,9 +52,7 @@ func awaitCloseOk(frames *frame.Reader, nc net.Conn, onClose func()) {
 		if err != nil || is[*frame.ConnectionCloseOk](f) {
 			return
 		}
-		if is[*frame.ConnectionClose](f) {
-			onClose()
-		}
+		discard(f)
 	}
 }
 
@@ -69,11 +67,14 @@ func (c *connection) read() {
 	defer c.hurry() // the client no longer waits
 	for !c.isEnding() {
 		f, err := c.frames.Next()
-		if err == nil && c.isEnding() && c.isLastFrame(f) {
-			return
-		}
-		if err == nil && !c.isEnding() {
+		switch {
+		case err != nil:
+		case !c.isEnding():
 			err = c.handle(f)
+		case is[*frame.ConnectionCloseOk](f): // another goroutine has ended the connection meanwhile
+			return
+		default:
+			c.discard(f)
 		}
 		c.releaseFrame()
 		switch e, ok := errors.AsType[*frame.Error](err); {
@@ -88,15 +89,21 @@ func (c *connection) read() {
 		}
 		c.awaitRoom()
 	}
-	awaitCloseOk(c.frames, c.nc, c.requestClose)
+	awaitCloseOk(c.frames, c.nc, c.discard)
 }
 
-// isLastFrame handles a frame that has arrived while the connection was ended by another goroutine.
-func (c *connection) isLastFrame(f frame.Frame) bool {
-	if is[*frame.ConnectionClose](f) {
+// discard handles a frame that arrives after the end of the connection.
+func (c *connection) discard(f frame.Frame) {
+	switch {
+	case is[*frame.ConnectionClose](f):
 		c.requestClose()
+	case is[*frame.BasicPublish](f):
+		c.discarded.Add(1)
+		c.port.metrics.discarded.Inc()
+		if !c.mustRead.Load() && !c.requested.Load() {
+			c.markDeaf()
+		}
 	}
-	return is[*frame.ConnectionCloseOk](f)
 }
 
 // causeOf returns the method that a frame belongs to, or 0.

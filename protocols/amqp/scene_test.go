@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -48,6 +50,9 @@ type scene struct {
 	flushTime time.Duration
 	leased    func() ([]byte, error) // answers LeasedBody
 	unsent    int
+	notReady  error // answers AwaitUsers
+	log       *transport.LimitedLog
+	lines     strings.Builder // of the log
 }
 
 func withScene(t *testing.T, connections int, play func(s *scene)) {
@@ -60,12 +65,15 @@ func withMemory(t *testing.T, connections int, limit int64, play func(s *scene))
 		s := &scene{T: t, accepted: make(chan net.Conn, 100)}
 		s.closed, s.close = newSignal()
 		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, BodyMax: 1 << 20, Budget: budget.New(budget.Options{Memory: limit})}
+		s.log = transport.NewLimitedLog(slog.New(slog.NewTextHandler(s, nil)))
+		o.Refusals = s.log
 		s.port = open(s, o, func(_ context.Context, o sessionOptions) (session, error) {
 			s.set(func() { s.options = o })
 			return fakeSession{s}, nil
 		})
 		defer func() {
 			s.port.Close()
+			s.log.Close()
 			require.Zero(t, s.port.sockets.count())
 			for name, pool := range o.Budget.Pools() {
 				require.Zero(t, pool.Used(), name)
@@ -95,6 +103,24 @@ func (s *scene) Accept() (net.Conn, error) {
 
 func (s *scene) Close() error   { s.close(); return nil }
 func (s *scene) Addr() net.Addr { return &net.TCPAddr{} }
+
+// Write adds a line to the log.
+func (s *scene) Write(line []byte) (n int, err error) {
+	s.set(func() { n, err = s.lines.Write(line) })
+	return n, err
+}
+
+// logged returns the log, once nothing else can run.
+func (s *scene) logged() (lines string) {
+	synctest.Wait()
+	s.set(func() { lines = s.lines.String() })
+	return lines
+}
+
+func (s *scene) AwaitUsers() (err error) {
+	s.set(func() { err = s.notReady })
+	return err
+}
 
 func (s *scene) Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error) {
 	switch name {
@@ -167,8 +193,8 @@ func (s fakeSession) wait(stop <-chan struct{}) *frame.Error {
 
 func (s fakeSession) close(context.Context) { s.note("session closed") }
 
-// fakeHandler returns each mandatory message. The queue "slow" takes slowTime to declare, and "missing"
-// fails. A get is answered with 1 MiB.
+// fakeHandler returns each mandatory message. The queue "slow" takes slowTime to declare, and "missing" and
+// "other" fail. A get is answered with 1 MiB.
 type fakeHandler struct {
 	s    *scene
 	link *channel.Link
@@ -188,6 +214,9 @@ func (h fakeHandler) Handle(ctx context.Context, m frame.Method) error {
 	case *frame.QueueDeclare:
 		if m.Queue == "missing" {
 			return frame.Errorf(frame.NotFound, "no queue")
+		}
+		if m.Queue == "other" {
+			return frame.Errorf(frame.PreconditionFailed, "inequivalent arg 'durable'")
 		}
 		if m.Queue == "slow" {
 			if err := sleep(ctx, slowTime); err != nil {
