@@ -198,3 +198,35 @@ func TestDefinitionsThatCannotBeAppliedFailTheStart(t *testing.T) {
 		})
 	}
 }
+
+func TestElasticMQsFileCountsAfterTheFirstStartAndNeverStopsTheNode(t *testing.T) {
+	t.Parallel()
+	c := setupConfig(t, "")
+	file := filepath.Join(t.TempDir(), "elasticmq.conf")
+	restart := func(check func(*client.Conn)) {
+		defer beginSetup(t, c).awaitReady().end()
+		conn, err := client.Dial(t.Context(), "ferry://"+c.Listen)
+		require.NoError(t, err)
+		defer conn.Close()
+		check(conn)
+	}
+	restart(func(conn *client.Conn) {
+		require.NoError(t, conn.CreateTopic(t.Context(), "taken", client.TopicSettings{}))
+	})
+	c.Founding = config.Founding{Definitions: file, QueuesAtAnyStart: true}
+	for _, step := range []struct {
+		text string
+		want error
+	}{
+		{`queues { mails {`, client.ErrNotFound},
+		{`queues { taken {} }`, client.ErrNotFound},
+		{`{"rabbit_version":"4.0.0","users":[{"name":"app","password":"p"}],"queues":[{"name":"mails","vhost":"/","durable":true}]}`, client.ErrNotFound},
+		{`queues { mails {} }`, nil},
+	} {
+		require.NoError(t, os.WriteFile(file, []byte(step.text), 0o600))
+		restart(func(conn *client.Conn) {
+			_, err := conn.Queue(t.Context(), "mails")
+			require.ErrorIs(t, err, step.want, step.text)
+		})
+	}
+}

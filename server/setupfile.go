@@ -31,8 +31,8 @@ type appliedFile struct {
 }
 
 // applyFile creates what the cluster lacks, applies edits, and warns of the other differences. A file that
-// the node has applied before never prevents its start: one shard without a leader, or a full disk, would
-// keep the programs from all other queues.
+// is late, or that the node has applied before, never prevents its start: one shard without a leader, or a
+// full disk, would keep the programs from all other queues.
 func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 	if s.path == "" {
 		return nil
@@ -53,7 +53,7 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 	}
 	// 0.4.0 imported this file differently, or ignored its edits. That gets one warning, and not one at each start.
 	upgraded := bytes.Equal(mark, s.digest[:])
-	if next.File != last.File && !upgraded {
+	if next.File != last.File && !upgraded && !s.late {
 		if last.Matched { // this start may end halfway, and the next one may have the earlier file again
 			last.Matched = false
 			if err := s.storeApplied(last); err != nil {
@@ -65,7 +65,7 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, setupAgainLimit)
 	defer cancel()
 	if err := s.applyEdits(ctx, conn, last.Entries, next); err != nil {
-		s.log.Warn("the definitions were applied at an earlier start, but not at this one: see ferry apply --dry-run", "error", err)
+		s.log.Warn("the definitions were not applied at this start: see ferry apply --dry-run", "error", err)
 	} else if upgraded && ctx.Err() == nil {
 		next.Matched = true
 		_ = s.storeApplied(next) // otherwise the next start warns again

@@ -14,6 +14,9 @@ chmod 1777 data var/lib/rabbitmq
 printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh nobody:x:65534:65534::/:/bin/false >etc/passwd
 printf '%s\n' root:x:0: rabbitmq:x:999: nobody:x:65534: nogroup:x:65534: >etc/group
 
+# `docker cp` needs this directory for elasticmq.conf, and BusyBox lacks it.
+mkdir -p opt
+
 # See cmd/ferry/internal/cli/programs.go.
 for program in docker-entrypoint.sh nc rabbitmq-diagnostics rabbitmq-plugins rabbitmq-server rabbitmqctl; do
 	ln -sf /ferry "usr/local/bin/$program"

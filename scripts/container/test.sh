@@ -199,6 +199,14 @@ prints 'alarm disk' docker exec "$project" timeout 60 sh -c 'while rabbitmq-diag
 prints 503 docker exec "$project" sh -c 'rabbitmqctl ping && ! wget -qO- localhost:15672/api/health/checks/local-alarms'
 echo "$target: a full disk fails only the checks for alarms"
 
+start "$image" '-Dnode-address.host=*'
+logs 'Server startup complete'
+docker cp "$work/elasticmq.conf" "$project:/opt/elasticmq.conf"
+docker restart "$project" >/dev/null
+prints ready docker exec "$project" rabbitmqctl await_startup
+prints mails docker exec "$project" ferry queue list
+echo "$target: a restart applies an elasticmq.conf that was copied into the container"
+
 start -e RABBITMQ_DEFAULT_USER=guest "$image" bash -c 'rabbitmq-plugins enable --offline rabbitmq_management && docker-entrypoint.sh rabbitmq-server'
 logs 'Server startup complete'
 # Other warnings depend on the disk and the load of this machine.

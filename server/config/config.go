@@ -118,6 +118,8 @@ type Founding struct {
 
 	// With these, the user or the definitions also count in a cluster that exists, and close it.
 	UserAtAnyStart, DefinitionsAtAnyStart bool
+	// With this, definitions without users also count in a cluster that began without them, but cannot stop its start.
+	QueuesAtAnyStart bool
 
 	Mistake error // stops the first start
 	Unused  error // a setting that may have a password; stops the first start unless there are other users

@@ -115,7 +115,10 @@ func (a *app) rabbitmqServer(ctx context.Context, args []string) error {
 // elasticmq starts the node of a service whose command has the Java properties of ElasticMQ.
 func (a *app) elasticmq(ctx context.Context, properties []string) error {
 	for _, p := range properties {
-		if name, _, _ := strings.Cut(p, "="); p != "-Dconfig.file=/opt/elasticmq.conf" {
+		switch name, _, _ := strings.Cut(p, "="); {
+		case strings.HasPrefix(name, "-Dnode-address."):
+			a.say("%.80s has no effect: a queue URL has the host and port of the request.", name)
+		case p != "-Dconfig.file=/opt/elasticmq.conf":
 			return usagef("%.80s is not read: remove it, and mount ElasticMQ's settings at /opt/elasticmq.conf", name)
 		}
 	}
