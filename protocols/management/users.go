@@ -184,6 +184,7 @@ func putUser(c *call) error {
 		Plain     *string `json:"password"`
 		Hash      *string `json:"password_hash"`
 		Algorithm string  `json:"hashing_algorithm"`
+		Limits    any     `json:"limits"`
 	}
 	switch err := c.readBody(&body); {
 	case err != nil:
@@ -222,7 +223,11 @@ func putUser(c *call) error {
 			all.SetPassword(p)
 			a.Password = all.Password(login)
 		}
-		return a.SetTags(permission.CleanTags(strings.Split(string(*body.Tags), ","))), nil
+		notes, err := permission.ApplyLimits(a.User, body.Limits)
+		if err != nil {
+			return nil, door.Invalid("%v: give 1 or more, or -1 for no limit; to lock the user out, delete it", err)
+		}
+		return append(notes, a.SetTags(permission.CleanTags(strings.Split(string(*body.Tags), ",")))...), nil
 	})
 	return c.done(created, err)
 }

@@ -168,3 +168,23 @@ func TestAProgramMayDoExactlyWhatItsPermissionsAllowInRabbitMQ(t *testing.T) {
 		require.Equal(t, want.steps, got, want.permits)
 	}
 }
+
+func TestPutUserSetsTheLimitOfConnections(t *testing.T) {
+	c, _ := start(t)
+	c.want(201, "PUT users/app"+strings.Replace(userBody(""), "{", `{"limits": {"max-connections": 5}, `, 1))
+	for _, step := range []struct {
+		limits string
+		status int
+		want   string
+	}{
+		{`null`, 204, `{"max-connections": 5}`},
+		{`[]`, 204, `{"max-connections": 5}`},
+		{`{"max-connections": 0}`, 400, `{"max-connections": 5}`},
+		{`{"max-channels": 9}`, 204, `{"max-connections": 5}`},
+		{`{"max-connections": 2, "max-channels": 9}`, 204, `{"max-connections": 2}`},
+		{`{"max-connections": -1}`, 204, `{}`},
+	} {
+		c.want(step.status, `PUT users/app {"tags": "", "limits": `+step.limits+`}`)
+		require.JSONEq(t, `{"name": "app", "tags": [], "limits": `+step.want+`}`, c.get("users/app").text, step.limits)
+	}
+}

@@ -1,5 +1,5 @@
-// Package permission translates RabbitMQ's permissions, tags and passwords into those of package access, for
-// the import and the management API. A user never gets more than in RabbitMQ. The package decides on no
+// Package permission translates RabbitMQ's permissions, tags, limits and passwords into those of package access,
+// for the import and the management API. A user never gets more than in RabbitMQ. The package decides on no
 // request, and does no I/O.
 //
 // Start at Grant. expression.go reads regular expressions, and account.go shows and changes existing users.
@@ -137,6 +137,25 @@ func mayAll(u *access.User, vhosts ...string) bool {
 		all := Everything(v)
 		return err != nil || !u.May(access.Manage, all) || !u.May(access.Publish, all) || !u.May(access.Consume, all)
 	})
+}
+
+// ApplyLimits gives a user the limits of RabbitMQ, which are decoded JSON. It returns a note if some have no
+// effect. As in RabbitMQ, a negative limit is none, and a missing one changes nothing.
+func ApplyLimits(u *access.User, limits any) (notes []string, _ error) {
+	object, isObject := limits.(map[string]any)
+	ignored := len(object)
+	if most, given := object["max-connections"].(float64); given {
+		if most >= 0 && most < 1 {
+			return nil, errors.New("max-connections is 0")
+		}
+		u.Connections = int(min(max(most, 0), access.MaxLimit))
+		ignored--
+	}
+	list, isList := limits.([]any) // an empty list also means no limits
+	if ignored > 0 || len(list) > 0 || (limits != nil && !isObject && !isList) {
+		notes = append(notes, "only a number in max-connections counts, so other limits such as max-channels are ignored")
+	}
+	return notes, nil
 }
 
 // Secret is the password of a user as RabbitMQ takes it.

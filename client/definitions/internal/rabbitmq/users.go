@@ -3,7 +3,6 @@ package rabbitmq
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -209,11 +208,9 @@ func (u *Users) fill(user *User, a *account, n *notes) error {
 	if err := user.readPassword(a.fields); err != nil {
 		return err
 	}
-	limits, _ := a.fields["limits"].(map[string]any)
-	if most, given := limits["max-connections"].(float64); given && most >= 0 {
-		if user.Connections = int(min(most, access.MaxLimit)); user.Connections == 0 {
-			return errors.New("max-connections is 0")
-		}
+	ofLimits, err := permission.ApplyLimits(&user.User, a.fields["limits"])
+	if err != nil {
+		return err
 	}
 	tags, own := tagsOf(a.fields), slices.Sorted(maps.Keys(a.permissions))
 	if u.withParts {
@@ -224,7 +221,7 @@ func (u *Users) fill(user *User, a *account, n *notes) error {
 	}
 	scope, notes := permission.ApplyTags(&user.User, tags, own, u.vhosts)
 	user.Scope, user.Narrower = scope, user.Narrower || len(notes) > 0
-	for _, text := range notes {
+	for _, text := range append(notes, ofLimits...) {
 		n.note(a.line, text, "user "+quote(user.Login))
 	}
 	return access.Document{Users: []access.User{user.User}}.Validate()
