@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -152,6 +153,8 @@ func (s *setup) logDefaultUser(rules *access.Rules) {
 		s.log.Warn("the user and password of the environment are ignored, because the volume or the definitions have others: see ferry user password", "setting", f.Source)
 	case s.leftoverGuest() && rules.May(p.User, access.Admin, ""):
 		s.log.Warn("guest with the well-known password is an administrator, but not in the definitions: see ferry user remove", "user", p.User, "setting", f.Source)
+	case f.Account != nil && rules.May(p.User, access.Admin, ""):
+		s.log.Warn("default_user_tags and default_permissions are ignored, because the volume or the definitions have this user as an administrator: see ferry user revoke", "user", p.User)
 	}
 }
 
@@ -177,10 +180,18 @@ func (s *setup) makeFirstUsers(machineVersion int) (first firstUsers, err error)
 		if err != nil {
 			return first, fmt.Errorf("the user of %s: %w", f.Source, err)
 		}
-		first.Users = append(first.Users, access.User{Name: password.User, Admin: true})
+		user := access.User{Name: password.User, Admin: true}
+		if f.Account != nil {
+			var notes []string
+			user, password.Scope, notes = permission.NewUser(user.Name, *f.Account)
+			for _, note := range notes {
+				first.notes = append(first.notes, "the default user: "+note)
+			}
+		}
+		first.Users = append(first.Users, user)
 		first.secrets.SetPassword(password)
 		if s.file.HasUsers() && !f.Named {
-			first.notes = append(first.notes, fmt.Sprintf("%s adds the administrator %s, although RabbitMQ makes no default user "+
+			first.notes = append(first.notes, fmt.Sprintf("%s adds the user %s, although RabbitMQ makes no default user "+
 				"beside definitions that have users: if it is a leftover, see ferry user remove", f.Source, password.User))
 		}
 	}

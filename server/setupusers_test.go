@@ -186,3 +186,37 @@ func TestClosingAClusterKeepsTheVhostsInUse(t *testing.T) {
 	beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "app:s3cret"))
 }
+
+func TestDefaultUserHasOnlyItsTagsAndPermissions(t *testing.T) {
+	t.Parallel()
+	narrow := &access.Account{Permissions: []access.Permission{{Vhost: "/shop", Configure: "^orders$", Read: "^orders$"}}}
+	for name, first := range map[string]*access.Account{"new volume": narrow, "volume with an administrator": nil} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := setupConfig(t, "")
+			c.Founding = defaultUser("app", "s3cret")
+			c.Founding.Account = first
+			beginSetup(t, c).awaitReady().end()
+			c.Founding.Account = narrow
+			beginSetup(t, c).awaitReady()
+
+			conn, err := amqp.Dial("amqp://app:s3cret@" + c.AMQP + "/%2Fshop")
+			require.NoError(t, err)
+			defer conn.Close()
+			ch, err := conn.Channel()
+			require.NoError(t, err)
+			_, err = ch.QueueDeclare("orders", true, false, false, false, nil)
+			require.NoError(t, err)
+			_, err = ch.QueueDeclare("other", true, false, false, false, nil)
+			require.Equal(t, first == nil, err == nil, err)
+
+			operator, err := client.Dial(t.Context(), "ferry://"+c.Listen, client.WithCredentials(filepath.Join(c.Data, server.CredentialsFile)))
+			require.NoError(t, err)
+			defer operator.Close()
+			users, err := operator.Access(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, first == nil, users.User("app").Admin)
+			require.Equal(t, first == nil, users.Extras.Password("app").Scope == access.ScopeAll)
+		})
+	}
+}

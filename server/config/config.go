@@ -108,10 +108,12 @@ type Config struct {
 // Founding has what the environment gives a new cluster: FERRY_USER and FERRY_PASSWORD, and in a container
 // the settings of RabbitMQ. A cluster that was founded without a password does not get these users.
 type Founding struct {
-	Login    string // of the default user, an administrator; "": none
+	Login    string // of the default user; "": none
 	Named    bool   // Login is from FERRY_USER, and so no leftover of RabbitMQ
 	Password access.Secret
 	Source   string // the variable or line that has Password
+
+	Account *access.Account // the tags and permissions of the default user; nil: it is an administrator
 
 	Vhost       string // is created if it is missing; "": none
 	Definitions string // the file that RabbitMQ would load; "" with Config.Definitions

@@ -120,6 +120,21 @@ func ApplyTags(u *access.User, tags, own, all []string) (scope access.Scope, not
 	return scope, notes
 }
 
+// NewUser returns a user with the tags and permissions of an account, the scope of its password, and notes on
+// what it does not get. Only the virtual hosts of the permissions count for the tag administrator.
+func NewUser(name string, a access.Account) (u access.User, _ access.Scope, notes []string) {
+	u = access.User{Name: name, RabbitMQ: &a}
+	var vhosts []string
+	for _, p := range a.Permissions {
+		vhosts = append(vhosts, p.Vhost)
+		for _, l := range Grant(&u, p) {
+			notes = append(notes, fmt.Sprintf("%s %.200q gives fewer rights than in RabbitMQ: %s", l.Key, l.Expression, l.Why))
+		}
+	}
+	scope, ofTags := ApplyTags(&u, a.Tags, vhosts, vhosts)
+	return u, scope, append(notes, ofTags...)
+}
+
 // everythingIn returns the patterns for all names of virtual hosts.
 func everythingIn(vhosts []string) (patterns []string) {
 	for _, name := range vhosts {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // service has the variables of a container, and its files by their absolute paths.
@@ -171,4 +172,43 @@ func TestDirectoriesThatDockerMountsForMissingFilesAreSkipped(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(r.root, rabbitConf), 0o700))
 	require.Equal(t, config.Founding{}, r.read("", true))
 	require.ElementsMatch(t, []string{rabbitConf, rabbitDefinitions}, r.skipped)
+}
+
+func TestDefaultUserGetsTheTagsAndPermissionsOfRabbitMQsSettings(t *testing.T) {
+	account := func(configure, write, read string, tags ...string) *access.Account {
+		return &access.Account{Tags: tags, Permissions: []access.Permission{{Vhost: "shop", Configure: configure, Write: write, Read: read}}}
+	}
+	for text, want := range map[string]*access.Account{
+		"": nil,
+		"default_user_tags.administrator = true\ndefault_user_tags.management = true\ndefault_permissions.read = ^.*$": nil,
+		"default_user_tags.management = true":                                 account(".*", ".*", ".*", "management"),
+		"default_user_tags.administrator = false":                             account(".*", ".*", ".*"),
+		"default_permissions.configure = ''\ndefault_permissions.write = ^a$": account("", "^a$", ".*", "administrator"),
+	} {
+		s := service{rabbitConf: text, "RABBITMQ_DEFAULT_VHOST": "shop"}
+		require.Equal(t, want != nil, s.founding(t).Unused != nil, "without a password, every client is an administrator: %s", text)
+		s["RABBITMQ_DEFAULT_PASS"] = "s3cret"
+		f := s.founding(t)
+		require.NoError(t, cmp.Or(f.Mistake, f.Unused), text)
+		require.Equal(t, want, f.Account, text)
+	}
+}
+
+func TestTagsAndPermissionsThatCannotBeReadAreAMistake(t *testing.T) {
+	const erlang = "/etc/rabbitmq/advanced.config"
+	for _, s := range []service{
+		{rabbitConf: "default_user_tags.administrator = no"},
+		{rabbitConf: "default_user_tags.administrator: false"},
+		{rabbitConf: "default_user_tags = management"},
+		{rabbitConf: "default_permissions.read = $(MISSING)"},
+		{rabbitConf: "default_permissions.reed = ^$"},
+		{erlang: `[{rabbit, [{default_user_tags, [management]}]}].`},
+		{erlang: `{default_user_tags, [administrator]}, {default_permissions, [<<"^$">>, <<".*">>, <<".*">>]}`},
+	} {
+		require.ErrorContains(t, s.founding(t).Unused, "/etc/rabbitmq/", s)
+		s["RABBITMQ_DEFAULT_PASS"] = "s3cret"
+		require.ErrorContains(t, s.founding(t).Mistake, "/etc/rabbitmq/", s)
+	}
+	defaults := `{default_user_tags, [administrator]}, {default_permissions, [<<".*">>, <<".*">>, <<".*">>]} % {default_user_tags, []}`
+	require.Equal(t, config.Founding{}, service{erlang: defaults}.founding(t))
 }
