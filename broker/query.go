@@ -112,7 +112,7 @@ func (c *conn) readEarly(ctx context.Context, q transport.Query) *earlyRead {
 	if q.Stale || q.Kind != transport.QueryLabels && q.Kind != transport.QueryExchange && q.Kind != transport.QueryBound {
 		return nil
 	}
-	r, x := newRights(c.b.rules.applied.Load().Rules, c.principal.User), c.b.queries.route(q)
+	r, x := c.rightsUnder(c.b.rules.applied.Load().Rules), c.b.queries.route(q)
 	if r.checkQuery(&q) != "" {
 		return nil
 	}

@@ -134,6 +134,6 @@ func (c *conn) useRules() error {
 	if !rules.Valid(c.principal, time.Now()) {
 		return c.errLoggedOut()
 	}
-	c.rights = newRights(rules, c.principal.User)
+	c.rights = c.rightsUnder(rules)
 	return nil
 }

@@ -22,17 +22,36 @@ import (
 type rights struct {
 	rules *access.Rules
 	user  *access.User
+	door  Door // "" outside of a connection
 }
 
 // newRights returns the rights of a user. One that the rules do not have has none.
 func newRights(rules *access.Rules, user string) rights {
 	if u := rules.User(user); u != nil {
-		return rights{rules, u}
+		return rights{rules: rules, user: u}
 	}
-	return rights{rules, &access.User{Name: user}}
+	return rights{rules: rules, user: &access.User{Name: user}}
 }
 
-func (r rights) may(verb access.Verb, name string) bool { return r.rules.May(r.user.Name, verb, name) }
+// rightsUnder returns the rights of the caller at its door.
+func (c *caller) rightsUnder(rules *access.Rules) rights {
+	r := newRights(rules, c.principal.User)
+	r.door = c.door
+	return r
+}
+
+func (r rights) may(verb access.Verb, name string) bool {
+	if r.rules.May(r.user.Name, verb, name) {
+		return true
+	}
+	return (verb == access.Declare || verb == access.Consume || verb == access.Any) && r.ownsReplyQueue(name)
+}
+
+// ownsReplyQueue reports whether the user needs no stored right to get direct replies in a queue. That holds only
+// for AMQP, where a client can create nothing else with such a name.
+func (r rights) ownsReplyQueue(name string) bool {
+	return r.door == DoorAMQP && r.user.OwnsReplyQueue(name)
+}
 
 // need returns the refusal for the first right on a name that the user lacks, or "".
 func (r rights) need(name string, verbs ...access.Verb) string {
@@ -151,7 +170,7 @@ func (r rights) checkReplyTo(data []byte) string {
 		return err.Error()
 	}
 	for _, queue := range [][]byte{info.ReplyTo, record.ReplyQueue(data)} {
-		if len(queue) == 0 {
+		if len(queue) == 0 || r.ownsReplyQueue(string(queue)) {
 			continue
 		}
 		if why := r.need(string(queue), access.Publish); why != "" {
@@ -250,7 +269,7 @@ func (c *conn) currentRights(ctx context.Context) (rights, error) {
 	if err == nil && !rules.Valid(c.principal, time.Now()) {
 		err = transport.Errorf(api.CodeDenied, "%s", c.errLoggedOut().Message)
 	}
-	return newRights(rules, c.principal.User), err
+	return c.rightsUnder(rules), err
 }
 
 // deny audits a refusal and returns it.

@@ -3,9 +3,11 @@ package broker
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -145,5 +147,6 @@ func (r rights) touches(pattern string) bool {
 	if !wildcard {
 		return r.may(access.Any, pattern) || r.may(access.Any, pattern+api.DeadLetterSuffix)
 	}
-	return r.rules.MayUnder(r.user.Name, prefix)
+	reply := vhost.Of(prefix).Map(vhost.DirectReplyTo + "." + r.user.Name + ".x")
+	return r.rules.MayUnder(r.user.Name, prefix) || (strings.HasPrefix(reply, prefix) && r.ownsReplyQueue(reply))
 }

@@ -1,8 +1,8 @@
 // Package access has the users of a cluster, their rights and their tokens.
 //
 // A Document lists the users. It is part of the replicated state. Compile makes Rules of it,
-// which never change, and Rules.May is the only function that decides on a right. Rules only
-// allow: there is no rule that denies.
+// which never change, and Rules.May is the only function that decides on a stored right. Rules only
+// allow: there is no rule that denies. Nodes add what the Account of a RabbitMQ user gives.
 //
 // The package does no I/O and does not read the clock. The state machine uses Parse, Compile,
 // May, Narrows, the Refusals and the Extras, so a change of their results needs a new machine version.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -68,7 +69,7 @@ type User struct {
 
 // Account has the tags and permissions of RabbitMQ from which the rights of a user were translated. The management
 // API shows it to tools, which compare it with what they wrote. It gives no right, except that a tag can show all
-// connections. It needs machine version 5.
+// connections, and a permission allows direct reply-to. It needs machine version 5.
 type Account struct {
 	Tags        []string     `json:"tags,omitempty"`
 	Permissions []Permission `json:"permissions,omitempty"`
@@ -80,6 +81,24 @@ type Permission struct {
 	Configure string `json:"configure"`
 	Write     string `json:"write"`
 	Read      string `json:"read"`
+}
+
+// HasPermissionFor reports whether the user has a Permission in the virtual host of a name, even an empty one.
+// A nil user has none.
+func (u *User) HasPermissionFor(name string) bool {
+	if u == nil || u.RabbitMQ == nil {
+		return false
+	}
+	v := vhost.Of(name)
+	return slices.ContainsFunc(u.RabbitMQ.Permissions, func(p Permission) bool { return v.Is(p.Vhost) })
+}
+
+// OwnsReplyQueue reports whether a name is that of a queue for the user's direct replies, in a virtual host where
+// the user has a Permission. RabbitMQ asks for no right on it. May ignores this, because the state machine uses May.
+func (u *User) OwnsReplyQueue(name string) bool {
+	rest, isReply := strings.CutPrefix(vhost.Original(name, nil), vhost.DirectReplyTo+".")
+	user, random, _ := strings.Cut(rest, ".")
+	return isReply && u.HasPermissionFor(name) && user == u.Name && isWord(random)
 }
 
 // Patterns returns the patterns of a verb. Only NameVerbs have some.

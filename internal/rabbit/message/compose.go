@@ -31,7 +31,7 @@ const (
 
 // DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
 // also begins the names of such queues.
-const DirectReplyTo = "amq.rabbitmq.reply-to"
+const DirectReplyTo = vhost.DirectReplyTo
 
 // Sender is the client that publishes.
 type Sender struct {
@@ -209,7 +209,7 @@ func (c *Composer) nativeReplyQueue(replyTo string) string {
 	if time.Since(c.rulesAt) >= rulesLife {
 		c.rules, c.rulesAt = c.Rules(), time.Now()
 	}
-	if !c.rules.May(c.User, access.Publish, native) {
+	if !c.rules.May(c.User, access.Publish, native) && !c.rules.User(c.User).OwnsReplyQueue(native) {
 		return ""
 	}
 	return native

@@ -23,6 +23,9 @@ type Name string
 // Default is the virtual host whose queues have no prefix.
 const Default Name = "/"
 
+// DirectReplyTo begins the names of the queues for direct replies. The user and a random word follow.
+const DirectReplyTo = "amq.rabbitmq.reply-to"
+
 // NameLabel is the label that keeps the original name of a queue or exchange whose native name ends
 // with a hash.
 const NameLabel = "amqp.name"
