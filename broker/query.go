@@ -242,7 +242,7 @@ var queryScopes = map[string]scope{
 	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName, transport.QueryBound: ofName,
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
 	transport.QuerySchedules: ofEither, transport.QuerySchedule: ofName,
-	transport.QuerySchedulesNamed: ofAll, transport.QuerySchedulesLate: ofAll,
+	transport.QuerySchedulesNamed: ofAll, transport.QuerySchedulesLate: ofAll, transport.QueryHiddenTotals: ofAll,
 }
 
 // nameOf returns the queue or topic of a query.
@@ -251,7 +251,7 @@ func nameOf(q *transport.Query) string {
 	case transport.QueryBrowse:
 		queue, _ := browseTarget(q)
 		return queue
-	case transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QueryTimeline:
+	case transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QueryTimeline, transport.QueryHiddenTotals:
 		return ""
 	}
 	return q.Name

@@ -227,6 +227,11 @@ func (r rights) checkQuery(q *transport.Query) string {
 			return ""
 		}
 		return r.need(q.Name, access.Look)
+	case transport.QueryHiddenTotals:
+		if r.user.Monitors() {
+			return ""
+		}
+		return r.need(access.All, access.Look)
 	case transport.QueryConnections:
 		if q.Name == "" || q.Name == r.user.Name {
 			return ""

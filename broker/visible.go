@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -43,6 +44,9 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	}
 	if q.Kind == transport.QueryBound {
 		return boundFor(ctx, qs, r, q)
+	}
+	if q.Kind == transport.QueryHiddenTotals {
+		return hiddenTotals(ctx, qs, r, q)
 	}
 	if q.Kind == transport.QueryTimeline {
 		return qs.timeline(ctx, r, q)
@@ -89,18 +93,70 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 			l.Drops = slices.DeleteFunc(l.Drops, func(d api.DropInfo) bool { return !r.may(access.Any, d.Name) })
 		})
 	case transport.QueryConnections:
-		if !r.monitors() {
+		if !r.user.Monitors() {
 			q.Name = r.user.Name
 		}
 	}
 	return qs.query(ctx, &q)
 }
 
-// monitors reports whether the user has a tag with which RabbitMQ shows all connections. The right look on all
-// names cannot stand for it, because that also shows the queues of other virtual hosts.
-func (r rights) monitors() bool {
-	a := r.user.RabbitMQ
-	return a != nil && (slices.Contains(a.Tags, "monitoring") || slices.Contains(a.Tags, "administrator"))
+// hiddenTotals answers the query "hidden-totals". It reads the lists to their ends, by keeping no item.
+func hiddenTotals(ctx context.Context, qs *queries, r rights, q routedQuery) (transport.QueryReply, error) {
+	var totals transport.HiddenTotals
+	if r.may(access.Look, access.All) {
+		return transport.QueryReply{Body: transport.Marshal(&totals)}, nil
+	}
+	vhosts := map[string]bool{vhost.Default.Prefix(): true}
+	for _, v := range r.rules.Extras().Vhosts {
+		vhosts[vhost.Name(v.Name).Prefix()] = true
+	}
+	hidden := func(name string) bool {
+		vhosts[vhost.Of(name).Prefix()] = true
+		return !r.may(access.Any, name)
+	}
+	// With a Name or After of its choice, the client could find out names.
+	q.Query = transport.Query{Kind: transport.QueryQueues, Group: q.Group, Stale: q.Stale, Limit: pageMax - 1}
+	var queues transport.QueueList
+	_, err := visiblePage(ctx, qs, q, &queues, &queues.Queues, &queues.More, func(i *api.QueueInfo) (string, bool) {
+		if i.DeadLetter != "" && hidden(i.Name) {
+			totals.Queues++
+			addCounts(&totals.Sum, i)
+		}
+		return i.Name, false
+	})
+	if err != nil {
+		return transport.QueryReply{}, err
+	}
+	q.Kind = transport.QueryExchanges
+	var exchanges transport.ExchangeList
+	reply, err := visiblePage(ctx, qs, q, &exchanges, &exchanges.Exchanges, &exchanges.More, func(i *api.ExchangeInfo) (string, bool) {
+		if _, standard := api.StandardExchange(i.Name); hidden(i.Name) && !standard {
+			totals.Exchanges++
+		}
+		return i.Name, false
+	})
+	for prefix := range vhosts {
+		if !r.rules.MayUnder(r.user.Name, prefix) {
+			totals.Vhosts++
+		}
+	}
+	reply.Body = transport.Marshal(&totals)
+	return reply, err
+}
+
+func addCounts(sum, q *api.QueueInfo) {
+	sum.Ready += q.Ready
+	sum.Leased += q.Leased
+	sum.Retrying += q.Retrying
+	sum.Published += q.Published
+	sum.Copies += q.Copies
+	sum.Delivered += q.Delivered
+	sum.Redelivered += q.Redelivered
+	sum.Taken += q.Taken
+	sum.Acked += q.Acked
+	sum.Consumers += q.Consumers
+	sum.ConsumersDetached += q.ConsumersDetached
+	sum.ConsumersCancelled += q.ConsumersCancelled
 }
 
 // visiblePage reads a list until it has a full page of visible items, because a client continues

@@ -175,8 +175,8 @@ func isConfidential(r *http.Request) bool {
 // userHandler serves a user who has the right that the route needs.
 type userHandler func(w http.ResponseWriter, r *http.Request, user string)
 
-// need returns a handler for users who have a right on at least one name. It audits refusals, and
-// every use of the right admin, as op.
+// need returns a handler for users who have a right on at least one name. RabbitMQ's tag monitoring
+// counts as the right look on no name. It audits refusals, and every use of the right admin, as op.
 func (a httpAccess) need(verb access.Verb, op string, serve userHandler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p, err := a.identify(r, broker.DoorHTTP)
@@ -185,7 +185,9 @@ func (a httpAccess) need(verb access.Verb, op string, serve userHandler) http.Ha
 			return
 		}
 		e := broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Door: broker.DoorHTTP, Op: op, Name: r.URL.Path}
-		if !a.Rules().MaySome(p.User, verb) {
+		rules := a.Rules()
+		monitors := verb == access.Look && rules.User(p.User).Monitors()
+		if !monitors && !rules.MaySome(p.User, verb) {
 			e.Code, e.Detail = api.CodeDenied, fmt.Sprintf("user %s lacks the right %v", p.User, verb)
 			a.audit(e)
 			say(w, http.StatusForbidden, e.Detail)

@@ -18,9 +18,20 @@ func overview(c *call) error {
 	if err != nil {
 		return err
 	}
+	var hidden client.HiddenTotals
 	var messages counts
 	var traffic stats
-	objects := map[string]int{"queues": 0, "exchanges": 0, "consumers": 0, "connections": 0, "channels": 0}
+	if c.o.Rules().User(c.user()).Monitors() {
+		if hidden, err = c.conn.HiddenTotals(c.Context()); err != nil {
+			return err
+		}
+		hidden.Sum.Shard = "hidden from " + c.user() // the key of its samples, which no queue has
+		m := meter{rates: c.rates}
+		messages.add(&hidden.Sum)
+		traffic.add(m.stats(&hidden.Sum))
+	}
+	objects := map[string]int{"queues": hidden.Queues, "exchanges": hidden.Exchanges + hidden.Vhosts*len(builtInExchanges),
+		"consumers": consumersOf(&hidden.Sum), "connections": 0, "channels": 0}
 	for _, h := range hosts {
 		messages = counts{messages.Messages + h.Messages, messages.Ready + h.Ready, messages.Unacked + h.Unacked}
 		traffic.add(h.Stats)

@@ -122,12 +122,13 @@ func TestTheTagMonitoringShowsAllConnectionsAndNoFurtherQueue(t *testing.T) {
 	c.want(201, "PUT vhosts/shop")
 	c.want(201, "PUT queues/%2F/secret")
 	n.Dial()
-	for tag, connections := range map[string]string{"monitoring": "1", "management": "0"} {
+	for tag, count := range map[string]string{"monitoring": "1", "management": "0"} {
 		c.want(201, "PUT users/"+tag+` {"password": "p", "tags": "`+tag+`"}`)
 		monitor := tool{t, c.node, tag, "p"}
-		monitor.get("connections").has(`{"#": ` + connections + `}`)
+		monitor.get("connections").has(`{"#": ` + count + `}`)
 		c.want(201, "PUT permissions/shop/"+tag+permits("^$", "^$", "^$"))
-		monitor.get("connections").has(`{"#": ` + connections + `}`)
-		monitor.get("overview").has(`{"object_totals.queues": 0, "object_totals.connections": ` + connections + `}`)
+		monitor.get("connections").has(`{"#": ` + count + `}`)
+		monitor.get("queues").has(`{"#": 0}`)
+		monitor.get("overview").has(`{"object_totals.queues": ` + count + `, "object_totals.connections": ` + count + `}`)
 	}
 }

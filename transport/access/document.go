@@ -69,7 +69,7 @@ type User struct {
 
 // Account has the tags and permissions of RabbitMQ from which the rights of a user were translated. The management
 // API shows it to tools, which compare it with what they wrote. It gives no right, except that a tag can show all
-// connections, and a permission allows direct reply-to. It needs machine version 5.
+// connections and totals, and a permission allows direct reply-to. It needs machine version 5.
 type Account struct {
 	Tags        []string     `json:"tags,omitempty"`
 	Permissions []Permission `json:"permissions,omitempty"`
@@ -81,6 +81,15 @@ type Permission struct {
 	Configure string `json:"configure"`
 	Write     string `json:"write"`
 	Read      string `json:"read"`
+}
+
+// Monitors reports whether the user has a tag with which RabbitMQ shows all connections and totals. The right look
+// on all names cannot stand for it, because that also shows the queues of other virtual hosts. A nil user has none.
+func (u *User) Monitors() bool {
+	if u == nil || u.RabbitMQ == nil {
+		return false
+	}
+	return slices.Contains(u.RabbitMQ.Tags, "monitoring") || slices.Contains(u.RabbitMQ.Tags, "administrator")
 }
 
 // HasPermissionFor reports whether the user has a Permission in the virtual host of a name, even an empty one.

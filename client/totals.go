@@ -1,0 +1,27 @@
+package client
+
+import (
+	"context"
+
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// HiddenTotals counts all that the lists of a user leave out, because the user has no right on it.
+type HiddenTotals struct {
+	Vhosts    int
+	Exchanges int // without the standard ones
+	Queues    int // without the built-in dead-letter queues
+	// Sum has the sums of these queues in Ready, Leased, Retrying, Published, Copies, Delivered, Redelivered, Taken,
+	// Acked and the counts of consumers.
+	Sum QueueInfo
+}
+
+// HiddenTotals returns what must be added to the user's lists to get the totals of the cluster. It needs
+// RabbitMQ's tag monitoring or administrator, or the right look on all names. A node of 0.5.0 or older refuses it.
+func (c *Conn) HiddenTotals(ctx context.Context, opts ...ReadOption) (HiddenTotals, error) {
+	var r transport.HiddenTotals
+	if err := c.query(ctx, "read totals", transport.Query{Kind: transport.QueryHiddenTotals}, &r, opts); err != nil {
+		return HiddenTotals{}, err
+	}
+	return HiddenTotals{Vhosts: int(r.Vhosts), Exchanges: int(r.Exchanges), Queues: int(r.Queues), Sum: queueInfoFrom(r.Sum)}, nil
+}
