@@ -13,9 +13,23 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// adminReserve is the number of connections above ConnectionsMax that only the built-in administrator
-// can open, to close the connections of others.
+// adminReserve is the number of connections above ConnectionsMax that administrators can open, to close
+// the connections of others.
 const adminReserve = 4
+
+// reserve returns how many connections a full node may have above its limits when it lets this client in.
+// Programs are often administrators too, so only the doors of operators count, and only with credentials.
+func (c *conn) reserve() int {
+	switch user := c.rights.user; {
+	case !user.Admin, user.Name == access.AnonymousUser, c.door == DoorAMQP, c.door == DoorSQS:
+		return 0
+	case user.Name == access.AdminUser: // the Go programs of other administrators cannot lock it out
+		return 2 * adminReserve
+	case c.door == DoorTCP, c.door == DoorConsole:
+		return adminReserve
+	}
+	return 0
+}
 
 // drainPoll is how often Drain checks whether only idle clients are left.
 const drainPoll = 20 * time.Millisecond
@@ -66,12 +80,9 @@ func (s *connSet) removeSocket(nc net.Conn) {
 }
 
 // acceptHello counts a connection with a valid Hello. It returns an error if there are too
-// many connections.
-func (s *connSet) acceptHello(nc net.Conn, user string) error {
-	limit := s.o.ConnectionsMax
-	if user == access.AdminUser {
-		limit += adminReserve
-	}
+// many connections, even with the client's reserve.
+func (s *connSet) acceptHello(nc net.Conn, reserve int) error {
+	limit := s.o.ConnectionsMax + reserve
 	if !s.o.Budget.Admit("", func() bool { return s.countHello(nc, limit) }) {
 		return transport.Errorf(api.CodeLimit, "too many connections")
 	}

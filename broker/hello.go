@@ -51,7 +51,7 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 	}
 	c.identify(&h)
 	if err = c.reserveItself(); err == nil {
-		err = c.b.conns.acceptHello(c.t.NetConn(), c.principal.User)
+		err = c.b.conns.acceptHello(c.t.NetConn(), c.reserve())
 	}
 	if err != nil {
 		transport.LogRefusal(c.t.NetConn(), err)

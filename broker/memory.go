@@ -9,7 +9,6 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -132,7 +131,7 @@ func (c *conn) reserveItself() error {
 	}
 	switch {
 	case c.memory.itself.Take(bytes):
-	case c.principal.User == access.AdminUser && pool.Used() < pool.Limit()+adminReserve*encryptedConnBytes:
+	case c.reserve() > 0 && pool.Used() < pool.Limit()+int64(c.reserve())*encryptedConnBytes:
 		c.memory.itself.Force(bytes)
 	case c.b.o.Budget.AdmitBytes(c.memory.itself, bytes):
 	default:

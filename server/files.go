@@ -17,7 +17,7 @@ import (
 type openFiles struct {
 	limit   int // of the node; 0: unknown
 	clients int // client connections
-	spare   int // client connections that are being refused, and the reserve of the administrator
+	spare   int // client connections that are being refused, and the reserve of administrators
 	pending int // new connections whose kind is unknown
 	nodes   int // links from other nodes
 	streams int // of gossip
