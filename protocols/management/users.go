@@ -225,7 +225,7 @@ func putUser(c *call) error {
 		}
 		notes, err := permission.ApplyLimits(a.User, body.Limits)
 		if err != nil {
-			return nil, door.Invalid("%v: give 1 or more, or -1 for no limit; to lock the user out, delete it", err)
+			return nil, door.Invalid("%v: give 1 or more, or -1 for no limit", err)
 		}
 		return append(notes, a.SetTags(permission.CleanTags(strings.Split(string(*body.Tags), ",")))...), nil
 	})
