@@ -98,8 +98,8 @@ func TestHeapAlarm(t *testing.T) {
 			t.Fatalf("alarms %v", names)
 		}
 		c.wantCode(c.settle(api.ActionAck, c.delivery()), api.CodeOK)
-		at(500, api.CodeBusy) // not well below the mark yet
-		at(499, api.CodeOK)
+		at(550, api.CodeBusy) // not well below the mark yet
+		at(549, api.CodeOK)
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
@@ -112,6 +113,7 @@ func (b *Broker) connect(sh *shard) {
 	sh.forwarder = deadletter.New(deadletter.Options{
 		Node: b.o.Node, Logger: b.log, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
 		Memory: &b.o.Budget.Letters, Reads: &b.o.Budget.LargeReads, Alarm: func() bool { return sh.dispatcher.Refuses() },
+		Held:    func(s fsm.View, queues ...uint64) string { return sh.dispatcher.HoldsLetters(s, queues...) },
 		Moved:   func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
 		Dropped: func(letters int) { b.metrics.unroutableLetters.Add(float64(letters)) },
 		Unreadable: func(id api.MessageID, err error) {
@@ -135,6 +137,10 @@ func (b *Broker) connect(sh *shard) {
 			sh.watches.RouteChanged()
 			sh.forwarder.LeaderChanged()
 			sh.scheduler.LeaderChanged()
+		},
+		Share: func() *budget.Share { return b.o.Budget.Of(sh.id) },
+		Hosts: func(ctx context.Context, sessions map[string][]api.SessionID) map[api.SessionID]string {
+			return b.queries.hostsOf(ctx, sh, sessions)
 		},
 		PrepareAmend: sh.prepareAmend,
 		Polled:       sh.watches.HasResponder,

@@ -148,11 +148,13 @@ func (s *Space) watchOthers() {
 			others = slices.DeleteFunc(slices.Clone(s.g.servers()), func(x raft.Server) bool { return string(x.ID) == s.g.opts.ServerID })
 			due.advance(s.g.raft)
 		}
+		mark := s.share.Mark()
 		replies = s.ask(others, replies)
 		v := checkFreeDisks(others, replies, due.index)
 		if was := s.verdict.Swap(&v); v.anyFull && !maps.Equal(was.needed, v.needed) {
 			v.wait = diskPollMin // ask again soon: the question tells each follower whether it is spare
 		}
+		s.share.SetOthersRoom(mark, v.leastDisk, v.leastMemory)
 		// SetOthers is what makes the leader refuse publishes. It returns the previous set of reasons.
 		changed := s.share.SetOthers(v.shortage) ^ v.shortage // the bits that differ from the last verdict
 		if changed&budget.Disk != 0 {
@@ -189,6 +191,9 @@ type diskVerdict struct {
 	anyFull  bool          // a voter has its disk alarm
 	wait     time.Duration // until the next question; only for watchOthers
 
+	leastDisk   int64        // that a needed follower has free, before the point at which its alarm would end
+	leastMemory *budget.Room // of any replica on a shared node, or nil
+
 	needed  map[string]bool // the nodes that must not pause
 	paused  map[string]bool // the nodes that take neither entries nor a snapshot
 	stalled []string        // the nodes that are paused, or have no free space and do not keep up
@@ -203,7 +208,7 @@ type diskVerdict struct {
 // the majority needs it: not even acks could be committed without it. due is the index that a follower must
 // have to keep up.
 func checkFreeDisks(others []raft.Server, replies map[string]FreeDiskReply, due uint64) diskVerdict {
-	v := diskVerdict{wait: diskPollMax, needed: map[string]bool{}, paused: map[string]bool{}, freeDisks: map[string]int64{}, alarms: map[string]string{}}
+	v := diskVerdict{wait: diskPollMax, leastDisk: math.MaxInt64, needed: map[string]bool{}, paused: map[string]bool{}, freeDisks: map[string]int64{}, alarms: map[string]string{}}
 	var voters, keepUp []string
 	withLog := 0 // voters that have answered, and whose log in memory is not full (budget.Snapshots)
 	for _, server := range others {
@@ -240,10 +245,15 @@ func checkFreeDisks(others []raft.Server, replies map[string]FreeDiskReply, due 
 	}
 	for _, node := range v.neededOf(voters, keepUp, count) {
 		v.needed[node] = true
-		switch free, answered := v.freeDisks[node]; {
-		case answered && free == 0:
+		free, answered := v.freeDisks[node]
+		if !answered {
+			continue
+		}
+		v.leastDisk = min(v.leastDisk, free-snapshot.FreeDiskAfterAlarm)
+		switch {
+		case free == 0:
 			v.shortage |= budget.Disk
-		case answered && free < fillRate: // it could be full within a second, so ask again before that
+		case free < fillRate: // it could be full within a second, so ask again before that
 			v.wait = min(v.wait, max(time.Duration(free)*time.Second/fillRate, diskPollMin))
 		}
 	}
@@ -255,6 +265,9 @@ func (v *diskVerdict) note(node string, r FreeDiskReply) {
 	v.shortage |= r.Shortage & budget.OfMemory
 	if r.Shortage != 0 {
 		v.alarms[node] = r.Shortage.String()
+	}
+	if r.Memory != nil && (v.leastMemory == nil || r.Memory.Free+r.Memory.Used < v.leastMemory.Free+v.leastMemory.Used) {
+		v.leastMemory = r.Memory
 	}
 	// Steady is how soon the replica's shortage of memory could begin or end, so ask again by then.
 	if r.Steady > 0 {
@@ -300,7 +313,7 @@ func (s *Space) answer(q freeDiskRequest) FreeDiskReply {
 	free := s.freeDisk().BeforeAlarm
 	s.pause.heard(q)
 	s.pause.update(free)
-	r := FreeDiskReply{BeforeAlarm: free, Shortage: s.share.Own(), Steady: s.share.Steady(), NextIndex: s.g.raft.LastIndex() + 1}
+	r := FreeDiskReply{BeforeAlarm: free, Shortage: s.share.Own(), Steady: s.share.Steady(), NextIndex: s.g.raft.LastIndex() + 1, Memory: s.share.SharedMemory()}
 	if s.pause.on.Load() {
 		// A paused replica counts as full, whatever is free. It wants a snapshot if the leader's bodies would fit,
 		// and leave enough space to resume.
@@ -353,6 +366,8 @@ type FreeDiskReply struct {
 	NextIndex     uint64 // of the first entry that the replica lacks; 0 from an earlier build
 	Paused        bool   // see pause.go
 	WantsSnapshot bool   // it is paused, and the leader's messages would fit in the place of its own
+
+	Memory *budget.Room // for messages, if the node has other replicas; nil from an earlier build
 }
 
 // serveFreeDisk returns the handler of RequestFreeDisk.

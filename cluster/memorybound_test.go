@@ -214,7 +214,8 @@ func crowd(b *budget.Budget) (use func(messages int64)) {
 	large.Join()
 	small.Join()
 	return func(messages int64) {
-		most := min(messages, b.Memory/budget.MessagesPart)
+		alarm, _ := budget.BacklogAlarm(b.Memory / budget.MessagesPart)
+		most := min(messages, alarm)
 		large.Update(budget.Usage{Messages: most, FreeDisk: 1 << 40})
 		small.Update(budget.Usage{Messages: messages - most, FreeDisk: 1 << 40})
 	}
@@ -232,7 +233,7 @@ func TestLeaderRefusesPublishesForTheMemoryOfAnyNode(t *testing.T) {
 		for _, step := range []struct {
 			messages int64
 			want     budget.Shortage
-		}{{512 << 20, 0}, {640 << 20, budget.Backlog}, {512 << 20, 0}} {
+		}{{576 << 20, 0}, {720 << 20, budget.Backlog}, {576 << 20, 0}} {
 			other(step.messages)
 			time.Sleep(2 * diskPollMax)
 			require.Equal(t, step.want, shortageOf(l), step.messages)

@@ -53,6 +53,7 @@ func (g *Group) refused(err *transport.Error) func() (fsm.Applied, error) {
 func (g *Group) append(l *leadership, at command.Clock, commands []byte, count int) func() (fsm.Applied, error) {
 	header := command.AppendEntryHeader(make([]byte, 0, command.EntryHeaderMax), command.Version(g.fsm.version.Load()), at, count)
 	data := bytes.Join([][]byte{header, commands}, nil) // unlike make, Join does not clear the memory first
+	size := len(data)
 	g.pending.Begin()
 	asked := time.Now()
 	// The fence records the term of the proposal. If the entry is appended in another term, all replicas skip it.
@@ -67,6 +68,7 @@ func (g *Group) append(l *leadership, at command.Clock, commands []byte, count i
 		if !answered {
 			answered = true
 			g.pending.End()
+			g.space.share.Wrote(size)
 			if failure != nil {
 				l.fail(g)
 			}

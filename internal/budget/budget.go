@@ -8,6 +8,7 @@
 // others leave. Only when the node is nearly full, the shards above an equal share are short of room, and
 // their leaders refuse publishes (shortage.go). The other shards go on until the node's own limits are
 // reached. A replica that is alone on its node has everything, and never gets a shortage for its backlog.
+// Before a shortage or an alarm, a leader stops only the publishers of large queues (room.go).
 //
 // The package measures nothing. Start reading at Budget, then Pool and Share.
 package budget
@@ -139,6 +140,9 @@ type Share struct {
 	others  atomic.Uint32 // the Shortage of other nodes, while this one leads
 	logFull atomic.Bool
 	steady  atomic.Int64 // a time.Duration, see Steady
+
+	written             atomic.Int64 // see Mark
+	ownRoom, othersRoom atomic.Pointer[measured]
 }
 
 // NewShare returns the share of a replica, which would have the given sizes if it were alone. The other
@@ -146,6 +150,8 @@ type Share struct {
 func (b *Budget) NewShare(group uint32, inMemory bool, alone Sizes) *Share {
 	s := &Share{of: b, group: group, inMemory: inMemory, alone: alone}
 	s.usage.Store(&Usage{FreeDisk: plenty})
+	s.ownRoom.Store(&unmeasured)
+	s.othersRoom.Store(&unmeasured)
 	s.steady.Store(int64(updateShort))
 	s.resize()
 	return s

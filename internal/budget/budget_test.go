@@ -41,7 +41,7 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 	for _, step := range []struct {
 		live int64
 		full bool
-	}{{599, false}, {600, true}, {500, true}, {499, false}, {599, false}} {
+	}{{599, false}, {600, true}, {550, true}, {549, false}, {599, false}} {
 		require.Equal(t, step.full, b.NoteHeap(step.live, 800), step.live)
 	}
 }
@@ -75,26 +75,51 @@ func TestSizesHaveALowerBound(t *testing.T) {
 }
 
 func TestLargeBacklogIsRefusedFirst(t *testing.T) {
-	shares := join(New(Options{Memory: 2400}), false, false, true) // 1,200 for messages, 400 for each
+	shares := join(New(Options{Memory: 2400}), false, false, true) // the alarm begins at 1,350, and ends below 1,275
 	for _, step := range []struct {
 		messages [3]int64
 		want     []Shortage
 	}{
-		{[3]int64{1100, 0, 99}, []Shortage{0, 0, 0}},
-		{[3]int64{1100, 0, 100}, []Shortage{Backlog, 0, 0}},
-		{[3]int64{1000, 0, 50}, []Shortage{Backlog, 0, 0}},
-		{[3]int64{1000, 0, 49}, []Shortage{0, 0, 0}},
-		{[3]int64{800, 10, 400}, []Shortage{Backlog, 0, Backlog}},
-		{[3]int64{1100, 300, 100}, []Shortage{Backlog, Backlog, Backlog}},
+		{[3]int64{1250, 0, 99}, []Shortage{0, 0, 0}},
+		{[3]int64{1250, 0, 100}, []Shortage{Backlog, 0, 0}},
+		{[3]int64{1225, 0, 50}, []Shortage{Backlog, 0, 0}},
+		{[3]int64{1225, 0, 49}, []Shortage{0, 0, 0}},
+		{[3]int64{890, 10, 450}, []Shortage{Backlog, 0, Backlog}},
+		{[3]int64{1287, 300, 100}, []Shortage{Backlog, Backlog, Backlog}},
 		{[3]int64{900, 300, 100}, []Shortage{Backlog, 0, 0}},
 		{[3]int64{1600, 0, 100}, []Shortage{Backlog, 0, 0}}, // what got in before the leader knew takes no room from the others
-		{[3]int64{1600, 200, 100}, []Shortage{Backlog, Backlog, Backlog}},
+		{[3]int64{1600, 237, 100}, []Shortage{Backlog, Backlog, Backlog}},
 	} {
 		var usages []Usage
 		for _, bytes := range step.messages {
 			usages = append(usages, Usage{Messages: bytes, FreeDisk: plenty})
 		}
 		require.Equal(t, step.want, update(shares, usages...), step.messages)
+		require.LessOrEqual(t, shares[1].Steady(), updateShort)
+	}
+}
+
+func TestLargeBodiesAreRefusedFirst(t *testing.T) {
+	shares := join(New(Options{Memory: 2400}), false, false, true) // 1,200 for bodies, 400 for each
+	for _, step := range []struct {
+		bodies [3]int64
+		want   []Shortage
+	}{
+		{[3]int64{1100, 0, 99}, []Shortage{0, 0, 0}},
+		{[3]int64{1100, 0, 100}, []Shortage{Memory, 0, 0}},
+		{[3]int64{1000, 0, 50}, []Shortage{Memory, 0, 0}},
+		{[3]int64{1000, 0, 49}, []Shortage{0, 0, 0}},
+		{[3]int64{800, 10, 400}, []Shortage{Memory, 0, Memory}},
+		{[3]int64{1100, 300, 100}, []Shortage{Memory, Memory, Memory}},
+		{[3]int64{900, 300, 100}, []Shortage{Memory, 0, 0}},
+		{[3]int64{1600, 0, 100}, []Shortage{Memory, 0, 0}}, // what got in before the leader knew takes no room from the others
+		{[3]int64{1600, 200, 100}, []Shortage{Memory, Memory, Memory}},
+	} {
+		var usages []Usage
+		for _, bytes := range step.bodies {
+			usages = append(usages, Usage{Bodies: bytes, FreeDisk: plenty})
+		}
+		require.Equal(t, step.want, update(shares, usages...), step.bodies)
 		require.LessOrEqual(t, shares[1].Steady(), updateShort)
 	}
 }

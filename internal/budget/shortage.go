@@ -71,16 +71,16 @@ func (s *Share) Update(u Usage) time.Duration {
 	s.of.mu.Lock() // so that the sizes after a Join are not overwritten
 	s.resize()
 	s.of.mu.Unlock()
-	if s.Alone() {
-		s.backlog.Store(0)
-		s.steady.Store(int64(steadyMax))
-		return updateMax
-	}
 	was, room := Shortage(s.backlog.Load()), s.FreeDisk(u.FreeDisk)
-	is, steady := s.memoryShortage(was)
-	if !s.of.FillDisk && (room == 0 || (was&Disk != 0 && room < s.headroom(u.FreeDisk)/8)) {
-		is |= Disk
+	is, steady, own := Shortage(0), steadyMax, measured{s.Mark(), room, unmeasured.memory}
+	if !s.Alone() {
+		is, steady, own.memory = s.memoryShortage(was)
+		own.disk -= s.headroom(u.FreeDisk) / 8 // a shortage lasts until so much is free
+		if !s.of.FillDisk && (room == 0 || (was&Disk != 0 && own.disk < 0)) {
+			is |= Disk
+		}
 	}
+	s.ownRoom.Store(&own)
 	s.backlog.Store(uint32(is))
 	s.steady.Store(int64(steady))
 	wait := min(steady, updateMax)
@@ -94,58 +94,56 @@ func timeToFill(room, rate int64) time.Duration {
 	return max(time.Duration(min(float64(room)/float64(rate), steadyMax.Seconds())*float64(time.Second)), updateMin)
 }
 
-// memoryShortage returns the reasons in OfMemory, and how soon they could change. Each lasts until an
-// eighth of its limit is free again.
-func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration) {
+// memoryShortage returns the reasons in OfMemory, how soon they could change, and the room for messages.
+func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration, room Room) {
 	b, all := s.of, s.of.all()
 	if b.Memory == 0 || len(all) == 0 {
-		return 0, steadyMax
+		return 0, steadyMax, unmeasured.memory
 	}
-	limitOf := func(reason Shortage) (limit, share int64) {
-		limit = b.Memory / MessagesPart
-		if was&reason != 0 {
-			limit -= limit / 8
-		}
-		return limit, limit / int64(len(all))
-	}
-	own, room := s.usage.Load(), b.Memory/MessagesPart
-	short := func(reason Shortage, of func(*Usage) int64) bool {
-		limit, share := limitOf(reason)
+	own, limit, replicas := s.usage.Load(), b.Memory/MessagesPart, int64(len(all))
+	unused := limit
+	// left returns how much this replica may still use before a mark.
+	left := func(mark int64, of func(*Usage) int64) int64 {
 		var small, large int64
 		for _, x := range all {
-			if used := of(x.usage.Load()); used < share {
+			if used := of(x.usage.Load()); used < mark/replicas {
 				small += used
 			} else {
 				large += used
 			}
 		}
-		room = min(room, b.Memory/MessagesPart-small-large)
-		if of(own) >= share {
-			return small+large >= limit
-		}
-		// The small ones get a further quarter, even if the large ones grew past the limit before
-		// their leaders knew.
-		return small+min(large, limit) >= limit+limit/4
+		unused = min(unused, limit-small-large)
+		// Up to an equal share, the small ones get a further quarter, even if the large ones grew past the mark
+		// before their leaders knew.
+		return max(mark-small-large, min(mark/replicas-of(own), mark+mark/4-small-min(large, mark)))
 	}
-	if short(Backlog, func(u *Usage) int64 { return u.Messages }) {
+	messages := func(u *Usage) int64 { return u.Messages }
+	begins, ends := BacklogAlarm(limit)
+	room = Room{max(0, left(ends, messages)), own.Messages, limit / reservePart}
+	if left(begins, messages) <= 0 || (was&Backlog != 0 && room.Free == 0) {
 		is |= Backlog
 	}
-	_, share := limitOf(Memory)
-	if short(Memory, func(u *Usage) int64 { return u.Bodies }) || b.heapFull.Load() || (b.heapHigh.Load() && own.Messages+own.Bodies >= share) {
+	mark := limit
+	if was&Memory != 0 { // it lasts until an eighth is free again
+		mark -= limit / 8
+	}
+	large := own.Messages+own.Bodies >= mark/replicas
+	if left(mark, func(u *Usage) int64 { return u.Bodies }) <= 0 || b.heapFull.Load() || (b.heapHigh.Load() && large) {
 		is |= Memory
 	}
-	if is != 0 || room <= 0 || b.heapHigh.Load() {
-		return is, updateShort
+	if is != 0 || unused <= 0 || b.heapHigh.Load() {
+		return is, updateShort, room
 	}
-	return is, timeToFill(room, memoryFillRate)
+	return is, timeToFill(unused, memoryFillRate), room
 }
 
 // NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
 // publishes: from three quarters of the limit on. With several replicas, only those above an equal share
-// must then, and all from seven eighths on.
+// must then, and all from seven eighths on. Each lasts until a sixteenth of the limit is free again, which a
+// held backlog leaves.
 func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	hold := func(on *atomic.Bool, mark int64) bool {
-		is := live >= mark || (on.Load() && live >= mark-limit/8)
+		is := live >= mark || (on.Load() && live >= mark-limit/16)
 		on.Store(is)
 		return is
 	}

@@ -38,6 +38,7 @@ const (
 	ExplainTargetDenied      = "target_denied"    // the owner of the dead-letter target lacks a right to move the letters
 	ExplainTargetTooSmall    = "target_too_small" // dead letters are larger than their target's limit in bytes
 	ExplainTargetTaken       = "target_id_taken"  // the target has unique jobs, and the IDs of dead letters are taken there
+	ExplainTargetHeld        = "target_held"      // the target of dead letters is too large for the room that is left
 	ExplainTargetAlarm       = "target_alarm"     // the copies of dead letters need room, and the leader has an alarm
 	ExplainOwned             = "owned"            // the only session that may consume the queue does not
 	ExplainFull              = "full"             // the queue has as many messages or bytes as it may

@@ -24,12 +24,12 @@
 // output.go sorts its results. Between nodes, forward.go has the way to the leader and
 // relay.go the way back. route.go and failure.go handle a change of leader and a lost entry.
 // records.go limits the memory of deliveries that wait. groupcommit.go lets many clients share an entry.
-// window.go decides how many bytes are in flight.
+// window.go decides how many bytes are in flight. hold.go and alarm.go refuse messages when room is short.
 //
 // Goroutines:
 //
-//   - A Dispatcher has two. The runner proposes or forwards batches in order. The collector
-//     waits for the entries in order and passes on their output.
+//   - A Dispatcher has three. The runner proposes or forwards batches in order. The collector
+//     waits for the entries in order and passes on their output. The third finds the workers of held queues.
 //   - A link to another node has one, which sends PeerEvents frames. It never reads a file: a
 //     session whose output needs that gets a goroutine of its own, see load.go.
 //

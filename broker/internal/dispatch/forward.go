@@ -87,8 +87,9 @@ type prepared struct {
 // d.mu, because an entry may block the state.
 func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) {
 	c := wire.NewCursor(s.Commands)
+	_, tight := d.rooms()
 	for i := range int(s.Count) {
-		if p := d.prepare(c.Bytes()); p.refusal != nil || p.command != nil {
+		if p := d.prepare(c.Bytes(), tight); p.refusal != nil || p.command != nil {
 			if all == nil {
 				all = map[int]prepared{}
 			}
@@ -98,12 +99,24 @@ func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) 
 	return all
 }
 
-// prepare checks or completes one forwarded command. Only three kinds need that, and no other is decoded.
-func (d *Dispatcher) prepare(content []byte) (p prepared) {
-	if len(content) == 0 || !slices.Contains([]command.Kind{command.KindAmend, command.KindRequest, command.KindUnread}, command.Kind(content[0])) {
+// prepare checks or completes one forwarded command. Only three kinds need that, and those that store
+// messages while the room is tight. No other is decoded.
+func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
+	if len(content) == 0 {
 		return p
 	}
-	decoded, _ := command.Decode(content) // nil after an error
+	kind := command.Kind(content[0])
+	mayBeHeld := tight && storesMessages(kind)
+	if !mayBeHeld && !slices.Contains([]command.Kind{command.KindAmend, command.KindRequest, command.KindUnread}, kind) {
+		return p
+	}
+	decoded, err := command.Decode(content)
+	if err != nil { // the state machine refuses it
+		return p
+	}
+	if mayBeHeld {
+		p.refusal = d.holdRefusal(decoded)
+	}
 	switch x := decoded.(type) {
 	case *command.Amend: // a move to a queue with unique jobs needs the deduplication IDs, which the leader reads
 		if d.o.PrepareAmend != nil {

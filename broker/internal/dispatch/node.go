@@ -102,6 +102,7 @@ func (n *Node) Open(g Group, o GroupOptions) *Dispatcher {
 	proposals := make(chan proposal, max(n.o.EntriesInFlight, windowEntries)+1)
 	d.loops.Go((&runner{d: d, proposals: proposals}).run)
 	d.loops.Go((&collector{d: d, proposals: proposals, grouping: newGrouping(d)}).run)
+	d.loops.Go(d.findWorkers)
 	n.changeGroups(func(all map[uint32]*Dispatcher) { all[d.id] = d })
 	return d
 }

@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"cmp"
 	"container/heap"
 	"math"
 	"slices"
@@ -47,6 +46,7 @@ type queue struct {
 	bytes     int               // of all waiting commands, except oversized ones
 	commands  int               // number of waiting commands
 	oversized int               // how many of them are oversized
+	messages  int               // about how many messages they store
 	first     []*batch          // commands that go before those of all sessions
 	sessions  map[flowKey]*flow // those with commands, and idle ones whose position is ahead of the clock
 	fairQueue fairQueue         // the sessions with commands
@@ -100,6 +100,7 @@ func (q *queue) add(key flowKey, o op, encode func([]byte) []byte) {
 	}
 	last := f.batches[len(f.batches)-1]
 	size := last.add(o, encode)
+	q.messages += last.ops[len(last.ops)-1].messages()
 	// The size is known only after encoding. If the command has overfilled a batch of others, it gets a new one.
 	if len(last.ops) > 1 && len(last.commands) > q.turn {
 		next := q.spare.take()
@@ -134,6 +135,7 @@ func (q *queue) count(size int) {
 
 func (q *queue) uncount(b *batch) {
 	q.bytes -= counted(len(b.commands))
+	q.messages -= b.messages()
 	q.commands -= len(b.ops)
 	if b.oversized() {
 		q.oversized--
@@ -309,7 +311,7 @@ func (q *queue) takeAll() []*batch {
 	for _, f := range q.fairQueue {
 		all = append(all, f.batches...)
 	}
-	q.first, q.fairQueue, q.bytes, q.commands, q.oversized = nil, nil, 0, 0, 0
+	q.first, q.fairQueue, q.bytes, q.commands, q.oversized, q.messages = nil, nil, 0, 0, 0, 0
 	q.sweep()
 	return all
 }
@@ -410,8 +412,15 @@ func (b *batch) add(o op, encode func([]byte) []byte) int {
 // items returns about how many messages and settles the batch has.
 func (b *batch) items() (n int) {
 	for i := range b.ops {
-		// Items is 0 if the command was not counted. Its size then gives an estimate.
-		n += cmp.Or(int(b.ops[i].Items), 1+int(b.ops[i].bytes)/itemBytes)
+		n += b.ops[i].items()
+	}
+	return n
+}
+
+// messages returns about how many messages the batch stores.
+func (b *batch) messages() (n int) {
+	for i := range b.ops {
+		n += b.ops[i].messages()
 	}
 	return n
 }

@@ -57,6 +57,7 @@ type inFlight struct {
 	large     int // those with more than smallBytes
 	oversized int
 	bytes     int
+	messages  int
 }
 
 // add counts the entry of a batch in (n is 1) or out (n is -1). b is nil for an entry without commands.
@@ -66,6 +67,7 @@ func (f *inFlight) add(b *batch, n int) {
 		return
 	}
 	f.bytes += n * len(b.commands)
+	f.messages += n * b.messages()
 	if b.large() {
 		f.large += n
 	}

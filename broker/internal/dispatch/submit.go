@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"cmp"
+
 	"github.com/ferrymq/ferrymq/broker/internal/audit"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -9,7 +11,7 @@ import (
 )
 
 // Submit is the entrance for the commands of this node's clients. It refuses a command if there is no leader, if an
-// earlier operation of the session has failed, or if an alarm forbids it. Otherwise it queues the command, and the
+// earlier operation of the session has failed, or if an alarm or a hold forbids it. Otherwise it queues the command, and the
 // result reaches the client's Receiver later. A full queue blocks the caller, which slows the client down.
 
 // Receiver stands for the connection of a client. Its methods are called by several goroutines,
@@ -74,6 +76,18 @@ func (o *op) frees() bool {
 	return false
 }
 
+// items returns about how many messages or settles the operation has. If they were not counted, its size
+// gives an estimate.
+func (o *op) items() int { return cmp.Or(int(o.Items), 1+int(o.bytes)/itemBytes) }
+
+// messages returns about how many messages the operation stores.
+func (o *op) messages() int {
+	if !storesMessages(o.Kind) {
+		return 0
+	}
+	return o.items()
+}
+
 // Submit queues the command of a client, and encodes it before it returns. It waits while the
 // session has too many bytes in the queue or the queue is full. If the command is refused, Submit
 // returns the refusal and false, and the receiver is not called.
@@ -87,10 +101,15 @@ func (d *Dispatcher) Submit(q *Request, x command.Command) (transport.Result, bo
 	}
 	growsBacklog := d.growsBacklog(x) // it may read the state, so it comes before the lock
 	for {
+		held := d.holdRefusal(x) // again after each wait, in which others may have taken the room
 		d.mu.Lock()
 		if r, refused := d.refuse(&o, growsBacklog); refused {
 			d.mu.Unlock()
 			return r, false
+		}
+		if held != nil {
+			d.mu.Unlock()
+			return *held, false
 		}
 		if d.hasRoom(key, &o) {
 			if q.Followed && d.queue.commands == 0 { // it would be alone in its entry, so it waits for its successor

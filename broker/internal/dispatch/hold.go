@@ -1,0 +1,214 @@
+package dispatch
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A hold is the first stage of the alarms for the disk and the backlog. The leader answers CodeBusy as during
+// the alarm, but only to commands with a message for a large queue. budget.Room has the rule. The whole
+// command is refused, so all queues behind an exchange get a message, or none does.
+//
+// With ample room, no command is routed here. During an alarm, its own rules apply (backlog.go).
+
+const (
+	heldFor    = time.Minute // a queue is reported for so long after its last refusal
+	heldMax    = 4096        // reported queues
+	heldLogged = 16          // of them in the log
+)
+
+// rooms has the room of a group at one moment.
+type rooms struct{ disk, memory budget.Room }
+
+// rule returns which queues are held for a kind of publisher.
+func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
+	return func(b fsm.Backlog) api.Cause {
+		switch {
+		case r.disk.Holds(int64(b.Bytes), who):
+			return api.CauseDisk
+		case r.memory.Holds(int64(b.Memory), who):
+			return api.CauseMemory
+		}
+		return api.CauseNone
+	}
+}
+
+// Rooms returns the room that the group has left. It is current only on the leader.
+func (d *Dispatcher) Rooms() (disk, memory budget.Room) {
+	r, _ := d.rooms()
+	return r.disk, r.memory
+}
+
+// rooms returns the room that the accepted commands leave, and whether this node may have to hold a queue.
+func (d *Dispatcher) rooms() (r rooms, tight bool) {
+	var share *budget.Share
+	if d.o.Share != nil {
+		share = d.o.Share()
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	used := d.overhead.bytes + int64(d.queue.messages+d.inFlight.messages)*d.overhead.each
+	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), budget.MemoryRoom(d.node.o.BacklogLimit, used))
+	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight()) && d.alarms() == 0
+}
+
+func storesMessages(k command.Kind) bool {
+	return k == command.KindPublish || k == command.KindRoute || k == command.KindRequest || k == command.KindCommit
+}
+
+// asCommit returns the header and the messages of a command that storesMessages.
+func asCommit(x command.Command) *command.Commit {
+	switch x := x.(type) {
+	case *command.Publish:
+		return &command.Commit{OpHeader: x.OpHeader, Publishes: []command.CommitPublish{{Queue: x.Queue, Count: x.Count, Records: x.Records}}}
+	case *command.Request:
+		return &command.Commit{OpHeader: x.OpHeader, Publishes: []command.CommitPublish{{Queue: x.Queue, Count: 1, Records: x.Records}}}
+	case *command.Route:
+		return &command.Commit{OpHeader: x.OpHeader, Publishes: []command.CommitPublish{{Count: x.Count, Records: x.Records}}}
+	}
+	return x.(*command.Commit)
+}
+
+// holdRefusal returns the refusal of a command that reaches a held queue, or nil. The caller must not hold d.mu.
+func (d *Dispatcher) holdRefusal(x command.Command) *transport.Result {
+	if !storesMessages(x.Kind()) {
+		return nil
+	}
+	if _, tight := d.rooms(); !tight {
+		return nil
+	}
+	var refusal *transport.Result
+	d.group.View(func(s fsm.View) { refusal = d.judge(s, asCommit(x)) })
+	return refusal
+}
+
+// judge is holdRefusal while the room is tight.
+func (d *Dispatcher) judge(s fsm.View, c *command.Commit) *transport.Result {
+	r, _ := d.rooms() // other commands may have been accepted during the wait for the state
+	large := r.rule(budget.Producer)
+	held, position := s.HeldTarget(c.Publishes, large)
+	if held.Cause == api.CauseNone {
+		return nil
+	}
+	sender, works, isNew := s.Sender(&c.OpHeader, large)
+	if !isNew { // it stores nothing, and only the state knows its result
+		return nil
+	}
+	source := s.AckedBacklog(c.Settles)
+	who := budget.Worker
+	if !works && large(source) == api.CauseNone {
+		who = d.workers.kindOf(sender)
+	}
+	if who != budget.Producer {
+		if held, position = s.HeldTarget(c.Publishes, r.rule(who)); held.Cause == api.CauseNone {
+			return nil
+		}
+	}
+	// A commit that an alarm would accept passes too, unless it would fill a forgotten queue from a smaller one.
+	if source.Bytes >= held.Backlog.Bytes && !commitGrowsBacklog(s, c, held.Cause == api.CauseMemory) {
+		return nil
+	}
+	d.noteHeld(held, who == budget.Colleague)
+	if a := s.Access(); a.HasUsers() && !a.Rules.May(sender.User, access.Any, held.Name) {
+		held.Name = api.HiddenName
+	}
+	refusal := frames.Refusal(api.CodeBusy, heldText(held))
+	refusal.Cause, refusal.Value, refusal.Position = held.Cause, held.ID, position
+	return &refusal
+}
+
+func heldText(q fsm.HeldQueue) string {
+	resource := "disk space"
+	if q.Cause == api.CauseMemory {
+		resource = "memory"
+	}
+	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume, purge or limit it", q.Name, resource)
+}
+
+// HoldsLetters returns the name of one of the queues for which a dead letter must wait, or "". A letter that
+// moves on takes no new room, so it goes before the producers. Otherwise they would starve a retry loop.
+func (d *Dispatcher) HoldsLetters(s fsm.View, queues ...uint64) string {
+	r, tight := d.rooms()
+	if !tight {
+		return ""
+	}
+	held := s.HeldForLetters(queues, r.rule(budget.Colleague))
+	if held.Cause != api.CauseNone {
+		d.noteHeld(held, false)
+	}
+	return held.Name
+}
+
+// HeldQueue is a queue for which this leader has refused a message lately. Its Backlog is as of that refusal.
+type HeldQueue struct {
+	fsm.HeldQueue
+	Colleague bool // a connection with the user and host of a worker was refused
+
+	refused, colleagueRefused int64 // by Options.Now
+}
+
+// heldQueues remembers the held queues for operators.
+type heldQueues struct {
+	mu    sync.Mutex
+	all   map[uint64]HeldQueue
+	swept int64
+}
+
+// sweep forgets old refusals. The caller holds mu.
+func (h *heldQueues) sweep(now int64) {
+	h.swept = now
+	maps.DeleteFunc(h.all, func(_ uint64, q HeldQueue) bool { return now-q.refused > int64(heldFor) })
+}
+
+// note records a refusal. It reports whether that begins a hold that is worth a line in the log.
+func (h *heldQueues) note(held fsm.HeldQueue, colleague bool, now int64) (logs bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if now-h.swept > int64(time.Second) {
+		h.sweep(now)
+	}
+	q, known := h.all[held.ID]
+	if !known && len(h.all) >= heldMax {
+		return false
+	}
+	if colleague {
+		q.colleagueRefused = now
+	}
+	q.HeldQueue, q.refused = held, now
+	q.Colleague = colleague || (q.Colleague && now-q.colleagueRefused <= int64(heldFor))
+	h.all[held.ID] = q
+	return !known && len(h.all) <= heldLogged
+}
+
+func (d *Dispatcher) noteHeld(q fsm.HeldQueue, colleague bool) {
+	if d.held.note(q, colleague, d.node.o.Now()) {
+		d.node.o.Logger.Warn("a large queue is held, and its publishers wait: consume, purge or limit it",
+			"group", d.id, "queue", q.Name, "cause", q.Cause.String(), "bytes", q.Backlog.Bytes, "message_memory", q.Backlog.Memory)
+	}
+}
+
+// Held returns the queues for which this node has refused a message in the last minute, the largest first. It
+// returns none if the node does not lead. A queue may have been deleted since.
+func (d *Dispatcher) Held() []HeldQueue {
+	if d.Status().Route != Leads {
+		return nil
+	}
+	d.held.mu.Lock()
+	defer d.held.mu.Unlock()
+	d.held.sweep(d.node.o.Now())
+	return slices.SortedFunc(maps.Values(d.held.all), func(a, b HeldQueue) int {
+		return cmp.Or(cmp.Compare(b.Backlog.Bytes, a.Backlog.Bytes), cmp.Compare(a.ID, b.ID))
+	})
+}

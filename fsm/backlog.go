@@ -1,0 +1,199 @@
+package fsm
+
+import (
+	"cmp"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// A leader that runs short of room holds its large queues: it refuses their messages before the log. The
+// functions here find these queues and their workers by the leader's rule. They only read the state.
+
+// Backlog is the size of a queue's messages, in all their states. A body that queues share counts in full.
+type Backlog struct {
+	Bytes  uint64 // on the disk
+	Memory uint64 // beside their bodies
+}
+
+// HoldRule returns the resource of which a backlog takes too much, or api.CauseNone.
+type HoldRule func(Backlog) api.Cause
+
+// HeldQueue is a queue whose publishers must wait.
+type HeldQueue struct {
+	ID      uint64
+	Name    string
+	Cause   api.Cause // api.CauseNone: no queue is held
+	Backlog Backlog   // with its dead letters
+}
+
+// Client is the session of a publisher or a worker.
+type Client struct {
+	Session api.SessionID // zero for a take whose session is not known
+	User    string
+	Node    string // through which it is attached
+	Shared  bool   // it stands for all requests of one user and host, as with SQS
+}
+
+// ownBacklog returns the backlog of a queue without its dead letters.
+func (q *queue) ownBacklog() Backlog {
+	if q.messageCount() == 0 {
+		return Backlog{}
+	}
+	memory := q.memory() - q.options.memory()
+	return Backlog{Bytes: q.bytes + memory, Memory: memory} // a snapshot has the index too
+}
+
+// backlogOf returns the backlog of a queue together with its dead-letter queue.
+func (s *view) backlogOf(q *queue) Backlog {
+	b := q.ownBacklog()
+	if letters, ok := s.queues.Get(q.deadLetter); ok {
+		dead := letters.ownBacklog()
+		b.Bytes += dead.Bytes
+		b.Memory += dead.Memory
+	}
+	return b
+}
+
+// cannotGrow reports whether a queue is at a limit of its own, at which it refuses or deletes messages.
+func (q *queue) cannotGrow() bool {
+	one := amount{1, q.bytes / max(1, q.messageCount())}
+	deletes := q.dropsDead(api.DeathOverflow)
+	if q.fitsAll(one.messages, one.bytes) != api.CauseNone {
+		return q.settings.Overflow != api.OverflowDropOldest || deletes
+	}
+	// A limit of ready messages does not bound a backlog of delayed ones.
+	return q.readyCause(one) != api.CauseNone && q.asideBytes <= q.readyBytes() && (q.rules().RefuseWhenFull || deletes)
+}
+
+// largestHeld returns the largest of some queues that is held. size returns the backlog by which a queue is judged.
+func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Backlog) (held HeldQueue) {
+	for _, id := range queues {
+		q, ok := s.queues.Get(id)
+		if !ok {
+			continue
+		}
+		cause := rule(size(q))
+		if cause == api.CauseNone || q.cannotGrow() {
+			continue
+		}
+		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes {
+			held = HeldQueue{ID: id, Name: q.name, Cause: cause, Backlog: b}
+		}
+	}
+	return held
+}
+
+func (s *view) HeldForLetters(queues []uint64, rule HoldRule) HeldQueue {
+	return s.largestHeld(queues, rule, (*queue).ownBacklog)
+}
+
+func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (held HeldQueue, position uint32) {
+	find := targetFinder{s: s, wordsLeft: s.bounds.Words}
+	for i := range publishes {
+		p := &publishes[i]
+		if id, ok := s.names.Get(p.Queue); ok {
+			if held = s.largestHeld([]uint64{id}, rule, s.backlogOf); held.Cause != api.CauseNone {
+				return held, position
+			}
+			position += p.Count
+			continue
+		}
+		for c := wire.NewCursor(p.Records); c.Left() > 0 && c.Err() == nil; position++ {
+			if held = s.largestHeld(find.next(p, c.Bytes()), rule, s.backlogOf); held.Cause != api.CauseNone {
+				return held, position
+			}
+		}
+	}
+	return HeldQueue{}, 0
+}
+
+// targetFinder finds the queues of one command's messages. It may do the work of a whole entry, so Apply
+// stores no message whose search it has given up. Later messages that need no search are still found.
+type targetFinder struct {
+	s         *view
+	router    router
+	matched   []uint64
+	wordsLeft int
+}
+
+// next returns the queues of a message for a topic or an exchange. It returns none for an address that it has
+// returned before, and for a message that Apply refuses.
+func (f *targetFinder) next(p *command.CommitPublish, message []byte) []uint64 {
+	if p.Routed() {
+		address, content, err := routed.Split(message)
+		if err != nil {
+			return nil
+		}
+		known := len(f.router.ways)
+		at, words := f.router.find(f.s, address, content, f.wordsLeft)
+		f.wordsLeft = max(0, f.wordsLeft-words)
+		if int(at) < known { // also noWay
+			return nil
+		}
+		return f.router.ways[at].queues
+	}
+	id, _ := f.s.topicNames.Get(p.Queue)
+	t, ok := f.s.topics.Get(id)
+	var info record.Info
+	if !ok || info.Peek(message) != nil {
+		return nil
+	}
+	var words int
+	f.matched, words = t.filters.collect(f.matched[:0], string(info.Subject), f.wordsLeft)
+	f.wordsLeft = max(0, f.wordsLeft-words)
+	return f.matched
+}
+
+func (s *view) Sender(h *command.OpHeader, rule HoldRule) (_ Client, works, isNew bool) {
+	x, ok := s.sessions.Get(s.byID[h.Session])
+	if !ok || h.Epoch < x.epoch || h.Number <= x.lastNumber {
+		return Client{}, false, false
+	}
+	for _, m := range x.consumers {
+		c, _ := s.consumers.Get(m.serial)
+		if q, ok := s.queues.Get(c.queue); ok && rule(s.backlogOf(q)) != api.CauseNone {
+			works = true
+			break
+		}
+	}
+	return Client{Session: x.id, User: x.user(), Node: x.node}, works, true
+}
+
+func (s *view) AckedBacklog(settles []api.SettleItem) (largest Backlog) {
+	for i := range settles {
+		if q, ok := s.queues.Get(settles[i].Incarnation); ok && settles[i].Action == api.ActionAck {
+			b := s.backlogOf(q)
+			largest = Backlog{max(largest.Bytes, b.Bytes), max(largest.Memory, b.Memory)}
+		}
+	}
+	return largest
+}
+
+func (s *view) Workers(rule HoldRule, limit int) (all []Client) {
+	seen := map[Client]bool{}
+	s.queues.Scan(func(_ uint64, q *queue) bool {
+		if q.members.Len()+q.takes.Len() == 0 || rule(s.backlogOf(q)) == api.CauseNone {
+			return true
+		}
+		add := func(serial uint64, _ struct{}) bool {
+			c, _ := s.consumers.Get(serial)
+			worker := Client{User: c.taker.User, Shared: c.taker.Door != "" && c.tiedTo == 0}
+			if x, ok := s.sessions.Get(cmp.Or(c.session, c.tiedTo, c.takenBy)); ok && x.attached {
+				worker.Session, worker.User, worker.Node = x.id, x.user(), x.node
+			}
+			if worker.User != "" && !seen[worker] && len(all) < limit {
+				seen[worker] = true
+				all = append(all, worker)
+			}
+			return len(all) < limit
+		}
+		q.members.Scan(add)
+		q.takes.Scan(add)
+		return len(all) < limit
+	})
+	return all
+}

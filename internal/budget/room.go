@@ -1,0 +1,131 @@
+package budget
+
+// An alarm stops all publishers of a shard, also the workers that publish a result before they ack. So the
+// leader first holds the large queues: only their publishers wait. A queue is held while
+//
+//	Free < min(Reserve + size/32, 64 * size)
+//
+// So the largest queue stops first, and an empty one never does. The workers of a held queue may go deeper
+// into the reserve, so that the space which they free goes to them before the producers.
+
+// Room is what a shard has left of the disk or the memory, in bytes.
+type Room struct {
+	Free    int64 // before the point at which its alarm would end
+	Used    int64 // by the messages of the shard
+	Reserve int64 // the part of Free that is kept for small queues and for workers
+}
+
+// Publisher says how likely it is that the acks of a held queue wait for a publish.
+type Publisher uint8
+
+// The kinds of publishers.
+const (
+	Producer  Publisher = iota
+	Colleague           // a connection with the same user and host consumes a held queue
+	Worker              // it consumes a held queue
+)
+
+const (
+	reservePart    = 32
+	diskReserveMin = 24 << 20
+	diskReserveMax = 1 << 30
+	ownSizePart    = 32 // a queue leaves this part of its own size free, beside the reserve
+	smallTimes     = 64 // but never more than so many times its size
+
+	diskCopies = 2 // a message goes to the log, and to a body file
+)
+
+// DiskRoom returns the room of a shard that stores so many bytes.
+func DiskRoom(free, stored int64) Room {
+	free = min(max(free, 0), plenty)
+	return Room{free, stored, min(max((free+stored)/reservePart, diskReserveMin), diskReserveMax)}
+}
+
+// BacklogAlarm returns the memory of messages at which the alarm for a limit begins, and below which it ends.
+// A single queue is held at the limit itself.
+func BacklogAlarm(limit int64) (begins, ends int64) { return limit + limit/8, limit + limit/16 }
+
+// MemoryRoom returns the room for messages beside their bodies. A limit of 0 is none.
+func MemoryRoom(limit, used int64) Room {
+	if limit == 0 {
+		return Room{Free: plenty, Used: used}
+	}
+	_, ends := BacklogAlarm(limit)
+	return Room{max(0, ends-used), used, limit / reservePart}
+}
+
+// Holds reports whether a publish to a queue of this size has to wait.
+func (r Room) Holds(size int64, who Publisher) bool {
+	size = min(size, r.Used)
+	leaves := r.Reserve + size/ownSizePart
+	switch who {
+	case Colleague:
+		leaves = r.Reserve*3/4 + size/ownSizePart/2
+	case Worker:
+		leaves = r.Reserve / 2
+	}
+	return r.Free < min(leaves, smallTimes*size)
+}
+
+// Tight reports whether any queue may be held.
+func (r Room) Tight() bool { return r.Holds(r.Used, Producer) }
+
+// Limit returns the size at which a queue of this size would be held, if no other queue grew.
+func (r Room) Limit(size int64) int64 {
+	all := r.Free + size
+	return max((all-r.Reserve)/(ownSizePart+1)*ownSizePart, all/(smallTimes+1))
+}
+
+// Mark returns the bytes of all entries that Wrote has counted. A measurement of the disk is as of a mark.
+func (s *Share) Mark() int64 { return s.written.Load() }
+
+// Wrote counts an entry of this leader. It lessens the room until the disks are measured again.
+func (s *Share) Wrote(bytes int) { s.written.Add(int64(bytes)) }
+
+// measured is the room of replicas at a Mark.
+type measured struct {
+	mark   int64
+	disk   int64 // that is free
+	memory Room  // of a node with several replicas
+}
+
+var unmeasured = measured{disk: plenty, memory: Room{Free: plenty}}
+
+// SetOthersRoom records the least free disk space of the followers that this leader needs, and the least room in
+// the memory of any other replica, which may be nil.
+func (s *Share) SetOthersRoom(mark, disk int64, memory *Room) {
+	m := measured{mark, min(disk, plenty), unmeasured.memory}
+	if memory != nil {
+		m.memory = *memory
+	}
+	s.othersRoom.Store(&m)
+}
+
+// SharedMemory returns the replica's room in the memory of a node with other replicas, or nil if it has no bound there.
+func (s *Share) SharedMemory() *Room {
+	if r := s.ownRoom.Load().memory; r.Free < plenty {
+		return &r
+	}
+	return nil
+}
+
+// Rooms returns the least room of this leader and its followers. pending is the size of the commands that are
+// accepted and not yet in the log. alone is the room in memory that the shard has by its own limit. s may be nil.
+func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
+	if s == nil {
+		return Room{Free: plenty}, alone
+	}
+	own := s.ownRoom.Load()
+	free, memory, now := int64(plenty), alone, s.Mark()+pending
+	for _, m := range [...]*measured{own, s.othersRoom.Load()} {
+		free = min(free, m.disk-diskCopies*(now-m.mark))
+		// Messages need the same memory on all replicas, so the leader knows the change since the measurement.
+		if left := max(0, m.memory.Free+m.memory.Used-alone.Used); m.memory.Free < plenty && left < memory.Free {
+			memory = Room{left, alone.Used, m.memory.Reserve}
+		}
+	}
+	if s.of.FillDisk {
+		free = plenty
+	}
+	return DiskRoom(free, s.usage.Load().Stored+now-own.mark), memory
+}

@@ -1,0 +1,59 @@
+package budget
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLargestQueueIsHeldFirstAndAnEmptyOneNever(t *testing.T) {
+	r := DiskRoom(40*mib, 700*mib)
+	require.True(t, r.Holds(640*mib, Producer))
+	require.False(t, r.Holds(60*mib, Producer))
+	require.False(t, r.Holds(640*mib, Colleague))
+	require.True(t, DiskRoom(27*mib, 700*mib).Holds(640*mib, Colleague))
+	require.False(t, DiskRoom(12*mib, 700*mib).Holds(640*mib, Worker))
+	require.True(t, DiskRoom(11*mib, 700*mib).Holds(640*mib, Worker))
+	require.False(t, DiskRoom(0, 700*mib).Holds(0, Producer))
+	require.False(t, DiskRoom(100*mib, 700*mib).Tight())
+}
+
+func TestSingleQueueGetsTheWholeLimitOfMemory(t *testing.T) {
+	const limit = 64 * mib
+	require.False(t, MemoryRoom(limit, limit).Holds(limit, Producer))
+	require.True(t, MemoryRoom(limit, limit+1).Holds(limit+1, Producer))
+	require.InDelta(t, limit, MemoryRoom(limit, mib).Limit(mib), ownSizePart)
+	require.False(t, MemoryRoom(0, 1<<40).Tight())
+}
+
+func TestRoomCountsFollowersAndEntriesSinceTheMeasurement(t *testing.T) {
+	s := join(New(Options{}), false)[0]
+	free := func(pending int64) int64 {
+		disk, _ := s.Rooms(pending, MemoryRoom(0, 0))
+		return disk.Free / mib
+	}
+	s.Update(Usage{FreeDisk: 100 * mib})
+	s.Wrote(10 * mib)
+	require.EqualValues(t, 78, free(mib))
+	s.SetOthersRoom(s.Mark(), 50*mib, nil)
+	s.Wrote(mib)
+	s.Update(Usage{FreeDisk: 100 * mib})
+	require.EqualValues(t, 48, free(0))
+}
+
+func TestShardOnASharedNodeIsHeldBeforeItsShortage(t *testing.T) {
+	const limit = 64 * mib
+	shares := join(New(Options{Memory: 2 * limit}), false, false)
+	usages := []Usage{{Messages: 56 * mib, FreeDisk: plenty}, {Messages: 9 * mib, FreeDisk: plenty}}
+	require.Equal(t, []Shortage{0, 0}, update(shares, usages...))
+	for i, s := range shares {
+		alone := MemoryRoom(limit, usages[i].Messages)
+		_, here := s.Rooms(0, alone)
+		require.Equal(t, i == 0, here.Tight())
+
+		leader := join(New(Options{Memory: 2 * limit}), false)[0]
+		leader.SetOthersRoom(0, plenty, s.SharedMemory())
+		_, there := leader.Rooms(0, alone)
+		require.Equal(t, here, there, "a leader on another node")
+	}
+}
