@@ -17,8 +17,9 @@ import (
 
 const (
 	outageQueue      = "jobs"
-	outageEntries    = 200  // before the snapshot of a log, and again after it
-	outageEntriesMax = 5000 // in which a breaker must reach the state that the log waits for
+	outageEntries    = 80  // before the snapshot of a log, and again after it
+	outageEntriesMax = 300 // in which a breaker must reach the state that the log waits for
+	outageSeedsMax   = 2000
 )
 
 // outageQueues are the kinds of queues whose breakers choose their probes differently.
@@ -50,39 +51,54 @@ var outageQueues = []struct {
 	}},
 }
 
-// breakerMoments are the states in which a log has its snapshot, and in which it ends.
-var breakerMoments = []struct {
+// breakerMoment is a state in which a log has its snapshot, and in which it ends.
+type breakerMoment struct {
 	name    string
-	reached func(api.BreakerInfo) bool
-}{
-	{"open", func(b api.BreakerInfo) bool { return b.State == api.BreakerIsOpen && !b.ByHand }},
-	{"probing", func(b api.BreakerInfo) bool { return b.State == api.BreakerHalfOpen && b.Probes > 0 }},
-	{"half open", func(b api.BreakerInfo) bool { return b.State == api.BreakerHalfOpen && b.Probes == 0 }},
-	{"open by hand", func(b api.BreakerInfo) bool { return b.ByHand }},
-	{"closed with failures", func(b api.BreakerInfo) bool { return b.State == api.BreakerClosed && b.Failures > 2 }},
+	queues  []string    // the outageQueues that get such a log
+	fault   workerFault // leads to the state
+	reached func(*state, *breaker) bool
 }
 
-// recordOutages makes logs of one queue with a circuit breaker, whose workers fail in changing ways. Each kind of
-// queue has a log for each of breakerMoments. Every fourth log begins at the previous machine version.
+var breakerMoments = []breakerMoment{
+	{"open", []string{"backoff", "exclusive", "groups"}, faultRejects, isTripped},
+	{"half open", []string{"rate", "delays", "exclusive"}, faultDownstream, func(_ *state, b *breaker) bool { return b.isHalfOpen() }},
+	{"doubled probes", []string{"no backoff", "tenants and priorities"}, faultOutage, func(_ *state, b *breaker) bool { return b.round > 1 }},
+	{"open by hand", []string{"delays"}, faultPoison, func(_ *state, b *breaker) bool { return b.byHand }},
+	{"closed with failures", []string{"rate"}, faultPoison, func(_ *state, b *breaker) bool { return b.isClosed() && b.votes > 2 }},
+	{"late acks", []string{"backoff", "no backoff"}, faultLateAcks, func(_ *state, b *breaker) bool { return b.acksLate() }},
+	{"sparing", []string{"delays"}, faultOneWorker, func(s *state, b *breaker) bool { return b.spareUntil > s.clock.LeaseMillis }},
+	{"broken consumer", []string{"backoff", "groups", "tenants and priorities"}, faultOneWorker, func(s *state, b *breaker) bool {
+		return b.isClosed() && slices.ContainsFunc(s.Holders(trafficClients[0]), func(h Holder) bool { return h.Breaker.State == api.BreakerIsOpen })
+	}},
+}
+
+func isTripped(_ *state, b *breaker) bool { return b.state == api.BreakerIsOpen && !b.byHand }
+
+// recordOutages makes logs of one queue with a circuit breaker, whose workers fail in changing ways. Every fourth
+// log begins at the previous machine version. To keep a log short, it tries seeds until one reaches the state soon.
 func recordOutages(t *testing.T) (logs []recorded.Log) {
 	for _, q := range outageQueues {
 		for _, moment := range breakerMoments {
-			l := recorded.Log{Name: q.name + ", " + moment.name, Group: 3}
-			x := &outage{settings: q.settings, vary: q.vary, traffic: traffic{
-				t: t, rng: rand.New(rand.NewPCG(uint64(len(logs)), 1)), s: newState(l.Group), sent: recordEntry(&l),
-				clock: command.Clock{WallMillis: 1_000_000, SteadyMillis: 1},
-				held:  map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{},
-			}}
-			x.settings.Breaker = true
-			if len(logs)%4 == 3 {
-				x.apply(&command.SetVersion{Version: command.VersionCurrent - 1})
-				x.runUntil(l.Name, moment.reached)
+			if !slices.Contains(moment.queues, q.name) {
+				continue
 			}
-			x.apply(&command.SetVersion{Version: command.VersionCurrent})
-			x.runUntil(l.Name, moment.reached)
-			l.SnapshotAt = len(l.Entries)
-			x.runUntil(l.Name, moment.reached)
-			logs = append(logs, l)
+			for seed := uint64(0); ; seed++ {
+				l := recorded.Log{Name: q.name + ", " + moment.name, Group: 3}
+				if seed == outageSeedsMax {
+					t.Errorf("%s: the breaker does not reach this state", l.Name)
+					break
+				}
+				x := &outage{settings: q.settings, vary: q.vary, traffic: traffic{
+					t: t, rng: rand.New(rand.NewPCG(uint64(len(logs)), seed)), s: newState(l.Group), sent: recordEntry(&l),
+					clock: command.Clock{WallMillis: 1_000_000, SteadyMillis: 1},
+					held:  map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{},
+				}}
+				x.settings.Breaker = true
+				if x.fill(&l, moment, len(logs)%4 == 3) {
+					logs = append(logs, l)
+					break
+				}
+			}
 		}
 	}
 	return logs
@@ -99,6 +115,7 @@ const (
 	faultRejects
 	faultOneWorker
 	faultHang
+	faultLateAcks // workers keep their messages, and nack the newest
 	workerFaults
 )
 
@@ -110,22 +127,44 @@ type outage struct {
 	fault    workerFault
 }
 
-// runUntil applies outageEntries entries, and then more until the breaker is in a state.
-func (x *outage) runUntil(name string, reached func(api.BreakerInfo) bool) {
-	for i := range outageEntriesMax {
-		x.step()
-		if q, _ := x.s.Queue(outageQueue); i >= outageEntries && reached(q.Breaker) {
-			return
+// fill makes the entries of a log, and reports whether they have reached the moment twice. A raised log first
+// opens the breaker at the previous machine version.
+func (x *outage) fill(l *recorded.Log, moment breakerMoment, raised bool) bool {
+	if raised {
+		x.apply(&command.SetVersion{Version: command.VersionCurrent - 1})
+		if !x.runUntil(breakerMoment{fault: faultOutage, reached: isTripped}) {
+			return false
 		}
 	}
-	x.t.Fatalf("%s: the breaker does not reach this state", name)
+	x.apply(&command.SetVersion{Version: command.VersionCurrent})
+	if !x.runUntil(moment) {
+		return false
+	}
+	l.SnapshotAt = len(l.Entries)
+	return x.runUntil(moment)
+}
+
+// runUntil applies outageEntries entries with changing faults, and then more with the fault of a moment.
+// It reports whether they have reached that moment.
+func (x *outage) runUntil(moment breakerMoment) bool {
+	for range outageEntries {
+		if x.rng.IntN(20) == 0 {
+			x.fault = workerFault(x.rng.IntN(int(workerFaults)))
+		}
+		x.step()
+	}
+	x.fault = moment.fault
+	for range outageEntriesMax - outageEntries {
+		x.step()
+		if q := x.s.queueNamed(outageQueue); q != nil && q.breaker != nil && moment.reached(x.s, q.breaker) {
+			return true
+		}
+	}
+	return false
 }
 
 // step lets time pass, at times until the breaker probes, and applies an entry with one command.
 func (x *outage) step() {
-	if x.rng.IntN(20) == 0 {
-		x.fault = workerFault(x.rng.IntN(int(workerFaults)))
-	}
 	past := x.rng.Int64N(300)
 	q, exists := x.s.Queue(outageQueue)
 	if q.Breaker.UntilMs != 0 && x.rng.IntN(5) == 0 {
@@ -200,9 +239,15 @@ func (x *outage) intervention(h command.OpHeader) command.Command {
 	return &command.Take{OpHeader: h, Queue: outageQueue, MaxMessages: 3, LeaseMillis: 5000}
 }
 
-// outcomes settles the oldest deliveries of a session as the present fault decides.
+// outcomes settles deliveries of a session as the present fault decides.
 func (x *outage) outcomes(h command.OpHeader) command.Command {
 	held := x.held[h.Session]
+	if x.fault == faultLateAcks {
+		newest := held[len(held)-1]
+		x.held[h.Session] = held[:len(held)-1]
+		newest.Action, newest.Reason = api.ActionNack, api.ReasonMessage
+		return &command.Settle{OpHeader: h, Items: []api.SettleItem{newest}}
+	}
 	items := slices.Clone(held[:min(len(held), 1+x.rng.IntN(4))])
 	x.held[h.Session] = held[len(items):]
 	for i := range items {

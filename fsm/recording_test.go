@@ -14,6 +14,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/recorded"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -192,6 +193,10 @@ var testsOfUsers = []namedTest{
 	{"protection", protectQueues},
 	{"prefixes", usePrefixPermissions},
 	{"consistent hashing", hashKeys},
+	{"kept routes", TestOnlyTheRoutesThatWorkOutlastTheirOwner},
+	{"kept dead-letter exchanges", TestAKeptDeadLetterExchangeReachesNoFurtherQueue},
+	{"kept routes of shards", TestAShardKeepsRoutesUnlessItHasMissedAnotherRevocation},
+	{"kept letters", keepLetters},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -205,6 +210,8 @@ var testsOfUpgrades = []namedTest{
 	{"quorum queues", TestMessageThatFailsWithoutEndGoesToTheBackOfAQuorumQueue},
 	{"purge of IDs", TestPurgeRemovesDeduplicationIDsOnlyWithItsFlag},
 	{"redrive", TestRedrivePushesNothingOutFromVersion4On},
+	{"traffic of exchanges", TestAMessageCountsAtTheExchangeThatItNames},
+	{"waiting for retries", TestRaiseKeepsTheOrderOfExclusiveQueuesWithTheBackoffOfAPolicy},
 }
 
 // recordTests runs tests, and records the entries of their drivers. It raises each driver to the
@@ -311,6 +318,29 @@ func protectQueues(t *testing.T) {
 		d.lease += 6000
 	}
 	d.ok(&command.QueueUpdate{OpHeader: d.as("ops"), Queue: "classic"})
+}
+
+// keepLetters overfills bounded queues under a policy that keeps their dead letters, with and without a dead-letter
+// exchange. It rejects their messages, and tries to delete them. The policy also deduplicates, and has a consumer timeout.
+func keepLetters(t *testing.T) {
+	const own, timeout = `"drop-dead-letters":false,"dedup-window":"1h","dedup-capacity":100`, `"consumer-timeout":60000`
+	d := newUsersDriver(t)
+	p := access.Policy{Vhost: "/", Name: "protect", Pattern: ".*", Definition: []byte("{" + own + "," + timeout + "}"), Operator: true}
+	extras := access.Extras{Policies: []access.Policy{policy.ToStore(p, int(command.VersionCurrent))}}
+	d.ok(&command.AccessSet{Revision: d.s.access.Rules.Revision(), Extras: extras.Encode()})
+	labels := declaredAs(fmt.Sprintf(`{%q:{%s},"operator_policy":"protect",%q:{%s}}`, vhost.SettingsField, own, vhost.PolicyField, timeout))
+	for i, route := range []api.DeadLetterRoute{{}, {Set: true, Exchange: "missing"}} {
+		queue := fmt.Sprint("q", i)
+		d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: queue, Settings: api.QueueSettings{DedupMs: 3_600_000, DedupCapacity: 100},
+			Options: api.QueueOptions{Labels: labels, Rules: api.QueueRules{MaxReady: api.LimitOf(2), DeadLetterRoute: route}}})
+		for n := range 6 {
+			d.do(&command.Publish{OpHeader: d.as(""), Queue: queue, Count: 1, Records: recordsOfKind(1, 4, record.Message{DedupID: fmt.Sprint(n % 5)})})
+		}
+		d.ok(&command.Settle{OpHeader: d.as(""), Items: d.takeThrough("amqp", queue, 2, api.ActionReject)})
+		if r := d.do(&command.QueueDelete{OpHeader: d.as(""), Queue: queue, IfNoneWaiting: true}).Results[0]; r.Cause != api.CauseWaiting || r.Value != 5 {
+			t.Errorf("%s has not kept five letters: %+v", queue, r)
+		}
+	}
 }
 
 // usePrefixPermissions lets a user with prefixes and parts of rights use names inside and outside of them, before

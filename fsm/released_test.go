@@ -25,6 +25,7 @@ var releases = []release{
 	{3, command.KindScheduleTick, api.CauseIDTaken, nil},
 	{4, command.KindQueueChange, api.CauseTooLarge, nil},
 	{5, command.KindQueueChange, api.CauseTooLarge, nil},
+	{6, command.KindQueueChange, api.CauseWaiting, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	trafficLogs    = 8
+	trafficLogs    = 4
 	trafficEntries = 400
 )
 
