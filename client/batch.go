@@ -80,7 +80,7 @@ type batch struct {
 	finished bool             // answered, or ended with the session
 	decided  bool             // result or err is set
 	result   transport.Result // the answer of the cluster
-	halve    bool             // it was refused as a whole, so smaller batches must find the refused message
+	nextMost int              // limits the next attempt, if it was refused as a whole for some of its messages; else 0
 	group    uint32           // the Raft group that has answered, for the IDs of the messages
 	node     string           // the node that has answered, for errors
 	err      *Error           // set if the batch has ended without a result
@@ -195,23 +195,31 @@ func (b *batch) compact() {
 }
 
 // setResult stores the answer to the batch. If a single message may have caused the refusal of the whole batch, it
-// sets halve, and the messages are sent again in smaller batches.
+// sets nextMost, and the messages are sent again in smaller batches.
 //
 // CodeOvertaken means that the cluster has skipped the batch, because it processed a later operation first. Its
 // messages are sent again too, except those of PublishUnconfirmed. In both cases the stored result becomes
 // CodeOutOfOrder, the code after which the client repeats messages.
 func (b *batch) setResult(r *transport.Result) {
 	b.result = *r
+	if isHold(r) {
+		b.sortOutHeld()
+		return
+	}
+	halve := false
 	if b.form == formWhole {
 		// The cluster numbers the parts of a Commit in its text. This one has one part, and the caller made no Commit.
 		b.result.Detail = strings.TrimPrefix(r.Detail, "publish 0: ")
 		// Index is 0 if a node refused the frame before it reached the log. That refusal, and a missing queue, apply
 		// to all messages alike, so halving would not help.
-		b.halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
+		halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
 	} else if b.sendQueue.routes() { // its messages may name different exchanges, and so need different rights
-		b.halve = len(b.messages) > 1 && refusesOne(r)
+		halve = len(b.messages) > 1 && refusesOne(r)
 	}
-	if b.halve || (r.Code == api.CodeOvertaken && !b.sendQueue.unconfirmed) {
+	if halve {
+		b.nextMost = max(len(b.messages)/2, 1)
+	}
+	if halve || (r.Code == api.CodeOvertaken && !b.sendQueue.unconfirmed) {
 		b.result = transport.Result{Code: api.CodeOutOfOrder}
 	}
 }
@@ -239,7 +247,9 @@ func (b *batch) publishOutcome(i int) (Receipt, *Error) {
 		if detail == "" && v.Code == api.CodeConflict {
 			detail = "its DedupID was used with other content"
 		}
-		return Receipt{First: firstOf(b.group, v)}, verdictError("publish", b.sendQueue.queue, b.node, v, detail)
+		err := verdictError("publish", b.sendQueue.queue, b.node, v, detail)
+		err.held = isHold(&b.result)
+		return Receipt{First: firstOf(b.group, v)}, err
 	}
 	return receiptOf(b.group, &b.result, i, len(b.messages), v), nil
 }

@@ -167,12 +167,12 @@ func (p *publisher) collect(c *call) time.Duration {
 		p.open[next] = i
 	}
 	p.open, p.since = p.open[next:], c.since
+	p.ramp.lower(c.nextMost)
 	switch {
 	case busy != nil:
 		p.refused = busy
 		return p.ramp.refused(accepted, busy)
-	case c.halve > 0: // smaller calls must find the message that made a whole batch fail
-		p.ramp.halve(c.halve)
+	case c.nextMost > 0: // smaller calls must find the message that made a whole batch fail
 	case next == n: // all messages of the call have their results
 		p.ramp.passed()
 	case next == 0: // none has, and none was busy: for example, the call followed a refused batch of another caller
@@ -192,11 +192,11 @@ type call struct {
 	repeats bool   // it is not the publisher's first call
 	since   uint64 // the send queue's count of messages before the publisher's first one, see pushLocked
 
-	pushed  int      // messages that were queued, or got their result without that; only the caller changes it
-	queued  bool     // at least one message was queued
-	sent    []*batch // its unanswered batches, in order; its next batch must follow the last one; only of a list
-	stopped bool     // a message will be repeated, so no later one may be sent
-	halve   int      // messages of a batch that was refused as a whole; 0: none was
+	pushed   int      // messages that were queued, or got their result without that; only the caller changes it
+	queued   bool     // at least one message was queued
+	sent     []*batch // its unanswered batches, in order; its next batch must follow the last one; only of a list
+	stopped  bool     // a message will be repeated, so no later one may be sent
+	nextMost int      // of its first batch that has one
 }
 
 // location is the position of a queued message in its batch.
@@ -259,8 +259,8 @@ func (o *outbox) answerCalls(b *batch) {
 		if c == nil { // asynchronous, or its caller has left
 			continue
 		}
-		if b.halve { // set it first: the last result wakes the caller, which reads it without the mutex
-			c.halve = len(b.messages)
+		if c.nextMost == 0 { // set it first: the last result wakes the caller, which reads it without the mutex
+			c.nextMost = b.nextMost
 		}
 		v := verdictOf(&b.result, i)
 		if v.Code == api.CodeOutOfOrder { // not stored because of another message, so it stays open

@@ -82,10 +82,9 @@ func (c *Conn) Messages(ctx context.Context, queue string, opts ...ConsumeOption
 // so far. A large one can take minutes, so call it before you conclude from a pause that the queue is empty.
 // It writes a log entry.
 func (c *Conn) AwaitDeliveries(ctx context.Context, queue string) error {
-	// No result overtakes a delivery, and this operation changes nothing, because no consumer has the number 0.
+	// No result overtakes a delivery.
 	_, err := c.shardConnOf(queue).operate(ctx, &control{
-		op: transport.OpCancel, name: "await deliveries", resource: queue, followsLarge: true,
-		encode: func(dst []byte, h transport.OpHeader) []byte { return transport.Cancel{OpHeader: h}.AppendTo(dst) },
+		op: transport.OpCancel, name: "await deliveries", resource: queue, followsLarge: true, encode: encodeNoChange,
 	}, nil)
 	switch {
 	case errors.Is(err, ErrNotFound): // the expected answer for consumer 0

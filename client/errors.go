@@ -89,7 +89,7 @@ var (
 
 // Errors by cause: why something is busy, a lease is lost or an existing queue conflicts.
 // Every api.Cause has one. The error also Is ErrBusy, ErrLeaseLost, ErrConflict or
-// ErrUnsupported.
+// ErrUnsupported. ErrMemory and ErrDisk also stand for a large queue that is held before the node is full.
 var (
 	ErrQueueFull       = causeError("queue is full", api.CauseMessages, api.CauseBytes)
 	ErrWindowFull      = causeError("too many unanswered operations", api.CauseWindow)
@@ -178,6 +178,7 @@ type Error struct {
 
 	wrapped  error
 	spans    bool   // the client itself has refused the operation, because it names queues of several shards
+	held     bool   // a held queue has refused the operation: Detail names it, and the node is not full
 	refusal  error  // why a node last refused a request whose time is up; not wrapped if the outcome is unknown
 	revision uint64 // of the table of shards by which a shard has refused a name as not its own; 0: not known
 }
@@ -193,7 +194,7 @@ func (e *Error) Error() string {
 		b.WriteString(": ")
 	}
 	b.WriteString(text(e.Code))
-	if cause := causeText(e.Cause); cause != "" {
+	if cause := causeText(e.Cause); cause != "" && !e.held {
 		fmt.Fprintf(&b, " (%s)", cause)
 	}
 	if e.RetryAfter > 0 {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -15,8 +16,8 @@ import (
 // This file has the option, and the two things that the manager of each shard connection then watches:
 //
 //   - An outage: the Conn needs the shard and cannot reach it. After FixedSessionOutage the Conn ends.
-//   - A block: the shard refuses publishes because of an alarm or a rate limit. The gateway is told
-//     when the first shard blocks, and when the last block ends.
+//   - A block: the shard refuses publishes because of a held queue, an alarm or a rate limit. The gateway
+//     is told when the first shard blocks, and when the last block ends.
 
 const (
 	// FixedSessionOutage is how long a Conn with WithFixedSession waits for a shard that it uses.
@@ -41,14 +42,15 @@ const (
 //
 // Dial returns ErrLimit at once if the user or the node has too many connections.
 //
-// onBlocked, which may be nil, gets the reason when publishes begin to wait for an alarm or a rate, and ""
-// when they go on. It must not block and must not call the Conn. Its calls never overlap.
+// onBlocked, which may be nil, gets the reason when publishes begin to wait for a held queue, an alarm or a rate,
+// and "" when they go on. It must not block and must not call the Conn. Its calls never overlap.
 func WithFixedSession(onBlocked func(reason string)) Option {
 	return func(o *options) { o.fixed, o.retryBusy, o.blockedFunc = true, true, onBlocked }
 }
 
 // BlockedBy returns the alarm or rate for which this Conn's publishes in the shard of a queue or exchange
-// wait, or api.CauseNone. It needs the onBlocked of WithFixedSession, and asks no node.
+// wait, or api.CauseNone. It needs the onBlocked of WithFixedSession, and asks no node. A held queue has the
+// cause of an alarm, although it stops no other queue: see RouteWaits.
 func (c *Conn) BlockedBy(name string) api.Cause {
 	// Without routes the cluster has only the shard main. With routes sc may be nil: the Conn has no
 	// connection to that shard, so none of its publishes can wait there.
@@ -106,7 +108,11 @@ func (w *fixedWatch) answered(m *manager, p payload, r *transport.Result, now ti
 	case r.Code == api.CodeBusy && slices.Contains(blockingCauses, r.Cause):
 		m.shardConn.blockedBy.Store(uint32(r.Cause))
 		if w.blockedUntil.IsZero() {
-			m.conn.blocks.change(1, causeText(r.Cause), m.opts.blockedFunc)
+			reason := causeText(r.Cause)
+			if isHold(r) {
+				reason = cmp.Or(r.Detail, reason)
+			}
+			m.conn.blocks.change(1, reason, m.opts.blockedFunc)
 		}
 		w.blockedUntil = now.Add(millis(r.RetryAfterMs) + blockLapse)
 	// Index is the operation's log entry. CodeOutOfOrder proves nothing: the operation was skipped because

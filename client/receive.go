@@ -147,6 +147,8 @@ func (m *manager) operationAnswered(op *operation, r *transport.Result, hint *tr
 		m.openOrAttach(now)
 	case r.Code == api.CodeFenced: // another process has taken the session over
 		m.sessionRefused(m.resultError("session", "", r), now)
+	case isHold(r) && op.sends > 1 && op.number > m.session.processed:
+		m.session.resendBehindMarker(op)
 	case isUndecided(op, r):
 		if isUnconfirmed(op.payload) { // PublishUnconfirmed never sends twice
 			m.end(op, r, nil)
@@ -181,6 +183,9 @@ func isUndecided(op *operation, r *transport.Result) bool {
 		api.CodeShuttingDown, api.CodeTimeout, api.CodeInternal:
 		return true
 	case api.CodeBusy:
+		if isHold(r) && op.sends == 1 { // the session must not wait for one queue
+			return false
+		}
 		// The session itself resends a busy operation in three cases:
 		//   - CauseWindow: the cluster has stored no result for the number, and expects it again.
 		//   - A node has refused a repeated send. An earlier send may have been applied, so a new number could
@@ -255,6 +260,7 @@ func (m *manager) finish(p payload, r *transport.Result, err *Error) {
 func (m *manager) resultError(op, resource string, r *transport.Result) *Error {
 	v := api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}
 	err := verdictError(op, resource, m.shardConn.nodeName(), v, r.Detail)
+	err.held = isHold(r)
 	if r.Cause == api.CauseOtherShard {
 		err.revision = r.Value // of the layout; Conn.routed compares it with that of the routes
 	}

@@ -69,8 +69,12 @@ func (p *ramp) limit(n int) int { return min(n, cmp.Or(p.most, n)) }
 // slow limits the attempts to one batch, if they have no limit.
 func (p *ramp) slow() { p.most = cmp.Or(p.most, batchMessages) }
 
-// halve lowers the limit after an attempt with n messages was refused as a whole.
-func (p *ramp) halve(n int) { p.most = max(n/2, 1) }
+// lower sets the limit to at most n, unless n is 0.
+func (p *ramp) lower(n int) {
+	if n > 0 {
+		p.most = p.limit(n)
+	}
+}
 
 // passed raises the limit after an attempt of which no message has to be repeated. It doubles the
 // limit, or adds only an eighth if an attempt has filled a log entry before.

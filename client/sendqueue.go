@@ -112,7 +112,7 @@ func (l *sendQueue) waits(chains bool) bool {
 	switch {
 	case p == nil:
 		return false
-	case b.async && l.ramp.slowed(): // a refusal is likely, so one batch is sent at a time
+	case l.ramp.slowed() && (b.async || (l.refused != nil && l.refused.held)): // a refusal is likely: one batch at a time
 		return true
 	}
 	// A batch can be chained only to a chained one. Unconfirmed messages have no order to keep.
@@ -277,9 +277,8 @@ func (o *outbox) repeat(b *batch) {
 			sq.notBefore = now.Add(sq.ramp.refused(accepted, sq.refused))
 			o.paused = append(o.paused, sq)
 		}
-	} else if b.halve { // refused as a whole: smaller batches must find the message at fault
-		sq.ramp.halve(len(b.messages))
 	}
+	sq.ramp.lower(b.nextMost)
 	next := o.move(b, again)
 	next.repeated = true            // no new message may join it
 	b.moved = len(next.messages)    // next reports the results of these messages in place of b

@@ -120,8 +120,18 @@ type operation struct {
 	stream   uint32    // the number that its last send on this link shares with the answer; 0: none
 	sends    int       // how often it was sent
 	sentAt   time.Time // of the last send
+	state    sendState
 	answered bool
 }
+
+// sendState says whether an unanswered operation has to be sent.
+type sendState uint8
+
+const (
+	sendDue          sendState = iota
+	sendDone                   // since the last attach
+	sendBehindMarker           // see resendBehindMarker
+)
 
 // session is the client's session in one group, with its numbered operations. The manager, the goroutine
 // that sends them, owns it.
@@ -138,6 +148,7 @@ type session struct {
 
 	last            uint64 // the last number used
 	processed       uint64 // the highest number that the group is known to have processed
+	marker          uint64 // the number of the last marker while it is unanswered, see resendBehindMarker
 	answeredThrough uint64
 	operations      []*operation          // ordered by number, beginning with the first unanswered one
 	cursor          int                   // index of the next operation to send on this attachment
@@ -160,8 +171,9 @@ func (s *session) reopened() *session {
 
 // hasRoom reports whether the session can take another operation. window limits the operations above
 // answeredThrough, and the items must stay below windowItems even after a full frame, which has settleItems.
+// The last number that a group accepts is kept for a marker.
 func (s *session) hasRoom(window uint32) bool {
-	return s.last-s.answeredThrough < uint64(window) && s.itemsKept < windowItems-settleItems
+	return s.last-s.answeredThrough < uint64(min(window, api.WindowOperations-1)) && s.itemsKept < windowItems-settleItems
 }
 
 // add gives a payload the next operation number.
@@ -171,10 +183,10 @@ func (s *session) add(p payload) {
 	s.itemsKept += p.items()
 }
 
-// next returns the next unanswered operation that has not been sent since the last attach, or nil.
+// next returns the next unanswered operation that has to be sent, or nil.
 func (s *session) next() *operation {
 	for s.cursor < len(s.operations) {
-		if op := s.operations[s.cursor]; !op.answered {
+		if op := s.operations[s.cursor]; !op.answered && op.state == sendDue {
 			return op
 		}
 		s.cursor++
@@ -187,6 +199,7 @@ func (s *session) sending(op *operation, stream uint32, now time.Time) transport
 	delete(s.streams, op.stream)
 	op.stream, op.sentAt = stream, now // an answer to an earlier send no longer finds op
 	op.sends++
+	op.state = sendDone
 	s.streams[stream] = op
 	s.cursor++
 	return transport.OpHeader{Handle: s.handle, Number: op.number, AnsweredThrough: op.through}
@@ -211,7 +224,12 @@ func (s *session) answer(op *operation) {
 }
 
 // rewind makes the session resend all unanswered operations.
-func (s *session) rewind() { s.cursor = 0 }
+func (s *session) rewind() {
+	s.cursor = 0
+	for _, op := range s.operations {
+		op.state = sendDue
+	}
+}
 
 // linkLost clears the stream numbers, which belonged to the link.
 func (s *session) linkLost() {

@@ -228,7 +228,7 @@ func TestWindow(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if got := read(c, func() int { return len(held) }); got != api.WindowOperations {
+		if got := read(c, func() int { return len(held) }); got != api.WindowOperations-1 { // one is kept for a marker
 			t.Errorf("%d operations under way", got)
 		}
 		c.setHook(nil)
