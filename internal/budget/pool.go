@@ -35,6 +35,7 @@ type Pool struct {
 	queued    bool      // a waiter of the second kind has found no room, and others must not overtake it
 	finishing *Account  // may exceed the limit: see Pin
 	excess    int64     // the most by which an oversized take may have overdrawn the pool
+	resting   int64     // see Rest
 	evictable map[*Account]struct{}
 	evicting  bool // a call of evict is planned
 }
@@ -187,6 +188,7 @@ type Account struct {
 
 	// The mutex of the pool guards the rest.
 	held, pinned int64
+	resting      int64
 	closed       bool
 }
 
@@ -243,7 +245,8 @@ func (a *Account) TakeSpare(bytes, quarters int) bool {
 func (a *Account) take(bytes int64, waits bool) bool {
 	p := a.pool
 	limit, moving := p.Limit(), a.held-a.pinned
-	after := p.Used() + min(bytes, limit/4) // so that no size waits for ever
+	after := p.Used() + min(bytes, limit/4)          // so that no size waits for ever
+	after -= min(max(p.resting-limit/2, 0), limit/2) // see Rest
 	switch {
 	case a.closed:
 		return false
@@ -337,6 +340,20 @@ func (a *Account) Pin(bytes int) int {
 	return int(a.pinned)
 }
 
+// Rest marks held bytes that stay for as long as their publisher is blocked. A negative number removes the mark. The
+// caller tries to keep them within half of the pool, but cannot give up messages that it has read. So that others
+// still get their half, these may overdraw the pool by the resting bytes above that, up to half of its size.
+func (a *Account) Rest(bytes int) {
+	p := a.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !a.closed {
+		a.resting += int64(bytes)
+		p.resting += int64(bytes)
+		p.serveWaiters()
+	}
+}
+
 // Pool returns the pool of the account.
 func (a *Account) Pool() *Pool { return a.pool }
 
@@ -367,7 +384,8 @@ func (a *Account) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.add(-a.held)
-	a.closed = true
+	p.resting -= a.resting
+	a.resting, a.closed = 0, true
 	delete(p.evictable, a)
 	if p.finishing == a {
 		p.finishing = nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -13,12 +14,18 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A publish that an alarm or a rate refuses keeps its memory until it passes. So that such publishes leave
-// half of the pool to other shards and users, further ones that would be refused too stay in their sockets.
+// A publish that a held queue, an alarm or a rate refuses keeps its memory until it passes. So that such publishes
+// leave half of the pool to others, further ones that would be refused too stay in their sockets: they yield.
+//
+// A hold depends on the bindings, the headers and on whether the publisher is a worker, so only the leader knows
+// which publishes it refuses. The door asks it, without the body, but only while half of the pool is used and
+// the shard blocks some connection.
 
 const (
-	// neverYieldsBytes is the memory of a publish that is too small to be held back.
-	neverYieldsBytes = 16 << 10
+	// smallBytes is the memory of a publish that seldom has to yield, if it is the only one of its connection.
+	smallBytes = 16 << 10
+	// askPause is how often the leader is asked about a publish that it refuses. The block lasts longer.
+	askPause = time.Second
 	// yieldPause is how often a publish that is held back looks again.
 	yieldPause = 100 * time.Millisecond
 	// displaceGoodbye is for writing the last frame of a connection whose place another one waits for.
@@ -26,10 +33,13 @@ const (
 )
 
 var errDisplaced = frame.Errorf(frame.ConnectionForced,
-	"the connection was blocked, and a new one needed its place: publish the unconfirmed messages again when the alarm has ended")
+	"the connection was blocked, and a new one needed its place: publish the unconfirmed messages again later")
 
 // blockedSet has the connections of a port whose publishes wait, each with the time since when.
-type blockedSet struct{ connections sync.Map }
+type blockedSet struct {
+	connections sync.Map
+	begun       atomic.Uint64 // how often the broker has blocked a connection
+}
 
 func (s *blockedSet) set(c *connection, blocked bool) {
 	if blocked {
@@ -39,24 +49,24 @@ func (s *blockedSet) set(c *connection, blocked bool) {
 	}
 }
 
-// refuses reports whether the broker is known to refuse a user's publishes to a queue or exchange.
-func (s *blockedSet) refuses(user, name string) bool {
+// cause returns why the shard of a queue or exchange may refuse a user's publishes, or api.CauseNone.
+func (s *blockedSet) cause(user, name string) api.Cause {
 	for key := range s.connections.Range {
 		c := key.(*connection)
 		if !c.blocked.Load() { // it waits for memory
 			continue
 		}
 		if cause := c.session.blockedBy(name); cause != api.CauseNone && (cause != api.CauseRate || c.principal.User == user) {
-			return true
+			return cause
 		}
 	}
-	return false
+	return api.CauseNone
 }
 
 // displace is a budget.Displacer. It first closes connections whose client has departed. They stay until then,
-// because the messages in their sockets are stored when the block ends. During an alarm it also closes waiting
-// clients: those with consumers last, but callers that wait for replies must not keep the workers out.
-// A client that is only slowed down by its rate keeps its connection.
+// because the messages in their sockets are stored when the block ends. It also closes clients that an alarm
+// or a held queue blocks: those with consumers last, but callers that wait for replies must not keep the workers
+// out. A client that only waits for its rate or for memory keeps its connection.
 func (s *blockedSet) displace(user string, n int) (ended func() bool) {
 	all := s.oldestFirst()
 	var closed []*connection
@@ -71,13 +81,15 @@ func (s *blockedSet) displace(user string, n int) (ended func() bool) {
 			}
 		}
 	}
-	closeIf(true, func(c *connection) bool { return c.lost.Load() || hasDeparted(c.socket.Conn) })
-	if slices.ContainsFunc(all, func(c *connection) bool { return c.alarmed.Load() }) {
-		closeIf(false, func(c *connection) bool { return (c.alarmed.Load() || !c.blocked.Load()) && !c.channels.consumes() })
-		if closed == nil {
-			n = 1 // each may lose work
-			closeIf(false, func(c *connection) bool { return c.alarmed.Load() })
-		}
+	departed := func(c *connection) bool { return c.lost.Load() || hasDeparted(c.socket.Conn) }
+	closeIf(true, func(c *connection) bool { return c.blocked.Load() && departed(c) })
+	closeIf(false, func(c *connection) bool { return c.alarmed.Load() && !c.channels.consumes() })
+	if closed == nil {
+		closeIf(true, departed) // they wait for memory, and their messages would be stored soon
+	}
+	if closed == nil {
+		n = 1 // each may lose work
+		closeIf(false, func(c *connection) bool { return c.alarmed.Load() })
 	}
 	if closed == nil {
 		return nil
@@ -120,26 +132,59 @@ func (c *connection) displace(departed bool) {
 	c.socket.release()
 }
 
-// yields reports whether the publish that is being read must leave its memory to others. It lacks so many of
-// its bytes. The transaction of a consumer never yields, because its acks may end the alarm.
-func (c *connection) yields(a *budget.Account, bytes, lacks int) bool {
-	ch := c.reading
-	if ch == nil || bytes <= neverYieldsBytes || a.Pool().Spare() > lacks || (ch.transacts && ch.consumes.Load()) {
+// yields reports whether the publish that is being read must leave its memory to others. It lacks so many
+// bytes. The transaction of a consumer never yields, because its acks may end the alarm. Nor does a consumer's
+// single small publish, behind which acks of other channels may wait in the socket.
+func (c *connection) yields(a *budget.Account, lacks int) bool {
+	ch, pool := c.reading, a.Pool()
+	if ch == nil || pool.Spare() > lacks || (ch.transacts && ch.consumes.Load()) {
+		return false
+	}
+	if a.Held()+lacks <= smallBytes && (pool.Used() < pool.Limit()/8*5 || c.channels.consumes()) {
 		return false
 	}
 	m := &ch.content.publish
-	return c.port.blocked.refuses(c.principal.User, c.vhost.Map(cmp.Or(m.Exchange, m.RoutingKey)))
+	cause := c.port.blocked.cause(c.principal.User, c.vhost.Map(cmp.Or(m.Exchange, m.RoutingKey)))
+	return cause == api.CauseRate || (cause != api.CauseNone && c.leaderRefuses(&ch.content))
+}
+
+// question is a publish about which the leader was asked.
+type question struct {
+	exchange, key string
+	begun         uint64    // of the blockedSet: a later block may be that of this key
+	refusedAt     time.Time // zero: it may pass
+}
+
+// leaderRefuses reports whether a publish would wait for the broker. A refusal blocks the connection, and the block
+// outlasts it by a few seconds. So when a queue gets room, the publishes that already hold memory go first.
+func (c *connection) leaderRefuses(m *content) bool {
+	q := question{exchange: m.publish.Exchange, key: m.publish.RoutingKey, begun: c.port.blocked.begun.Load()}
+	if at := c.asked.refusedAt; c.blocked.Load() && (at.IsZero() || time.Since(at) < askPause) {
+		return true // to ask again about a publish that may pass would fill the log
+	}
+	if q == c.asked {
+		return false
+	}
+	switch {
+	case c.session.waits(&m.publish, m.properties):
+		c.asked = question{refusedAt: time.Now()}
+	case c.blocked.Load():
+		c.asked = question{}
+	default:
+		c.asked = q
+	}
+	return c.asked != q
 }
 
 // awaitTurn waits until it has the memory of a publish that need not yield. It returns false if the
 // connection ends first.
 func (c *connection) awaitTurn(a *budget.Account, bytes int) bool {
 	for {
-		if !c.yields(a, bytes, bytes) {
+		if !c.yields(a, bytes) {
 			if !a.Wait(c.ending, bytes) {
 				return false
 			}
-			if !c.yields(a, bytes, 0) { // the block may have begun meanwhile
+			if !c.yields(a, 0) { // the block may have begun meanwhile
 				return true
 			}
 			a.Give(bytes)

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -46,6 +47,28 @@ func TestOnlyPublishersThatWaitForAnAlarmAreDisplaced(t *testing.T) {
 		}
 		s.tuned(usual, "/").wantClose(frame.NotAllowed, "no memory for another connection")
 		require.Equal(s, 3, s.displaced("false"))
+	})
+}
+
+func TestAPublisherThatOnlyWaitsForMemoryIsNotDisplaced(t *testing.T) {
+	withMemory(t, 2, smallNode, func(s *scene) {
+		others, bystander := fill(&s.port.o.Budget.Publishes, 8), s.connect(noHeartbeats)
+		bystander.write(message(1, "other", "x"))
+		next[*frame.ConnectionBlocked](bystander, 0)
+		time.Sleep(time.Second)
+		held := s.block(s.connect(noHeartbeats), "queue orders is held", "orders")
+		s.dial()
+		held.wantClose(frame.ConnectionForced, "a new one needed its place")
+		others.Close()
+		require.Contains(s, s.happened(), "publish other x")
+	})
+}
+
+func TestTheReasonOfABlockIsCutBetweenCharacters(t *testing.T) {
+	withScene(t, 2, func(s *scene) {
+		c := s.connect(usual)
+		s.options.blocked("q" + strings.Repeat("€", 100))
+		require.Equal(s, "q"+strings.Repeat("€", 83)+"...", next[*frame.ConnectionBlocked](c, 0).Reason)
 	})
 }
 

@@ -61,6 +61,7 @@ type connection struct {
 	gets     chan struct{} // has a value for each get that runs
 	reading  *openChannel  // of the last content frame, or nil; only the reader uses it
 	reserved int           // bytes of the frame that is being read; likewise
+	asked    question      // the last one to the leader; likewise
 
 	transacts atomic.Bool // a channel has asked for transactions
 	mustRead  atomic.Bool // a channel has asked for those, for confirms or for messages
@@ -72,7 +73,7 @@ type connection struct {
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
 	blocked atomic.Bool  // by the broker
-	alarmed atomic.Bool  // blocked for an alarm, not for a rate
+	alarmed atomic.Bool  // blocked for an alarm or a held queue, not for a rate
 
 	blocksMu sync.Mutex
 	blocks   int // reasons for which publishes wait: the broker, and a lack of memory
@@ -318,6 +319,7 @@ func (c *connection) setBlocked(reason string) {
 	}
 	c.alarmed.Store(blocked && reason != reasonOf(client.ErrRateLimited))
 	if blocked {
+		c.port.blocked.begun.Add(1)
 		c.countBlock(1, reason) // first, so that others who are refused do not get the memory
 		c.shared.Inflow.SetBlocked(true)
 	} else {
@@ -340,7 +342,7 @@ func (c *connection) countBlock(n int, reason string) {
 	c.port.blocked.set(c, blocked)
 	var m frame.Method = &frame.ConnectionUnblocked{}
 	if blocked {
-		m = &frame.ConnectionBlocked{Reason: reason}
+		m = &frame.ConnectionBlocked{Reason: frame.ShortText(reason)}
 		c.port.metrics.blocked.Inc()
 	} else {
 		c.port.metrics.blocked.Dec()

@@ -56,18 +56,18 @@ func (c *content) begin(payload []byte) error {
 		return frame.Errorf(frame.PreconditionFailed, "message size %d is larger than configured max size %d, with properties of %d bytes: see --message-max",
 			h.BodySize, max(most, 0), len(h.Properties))
 	}
-	c.size = int(h.BodySize)
+	c.size, c.properties = int(h.BodySize), append(c.properties[:0], h.Properties...)
 	if err := c.limits.Inflow.Reserve(c.size + len(h.Properties)); err != nil {
 		return err
 	}
-	c.expects, c.held, c.properties = frame.TypeBody, c.size+len(h.Properties), append(c.properties[:0], h.Properties...)
+	c.expects, c.held = frame.TypeBody, c.size+len(h.Properties)
 	return nil
 }
 
 // reset prepares for the next message.
 func (c *content) reset() {
 	c.limits.Inflow.Add(-c.held, -c.held)
-	c.expects, c.held, c.body = 0, 0, nil
+	c.expects, c.held, c.body, c.properties = 0, 0, nil, c.properties[:0]
 	if cap(c.properties) > keptBytes {
 		c.properties = nil
 	}

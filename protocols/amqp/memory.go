@@ -82,7 +82,7 @@ func (a *accounts) close() {
 
 // awaitMemory waits for the memory of a publish, and returns false if the connection ends first.
 func (c *connection) awaitMemory(a *budget.Account, bytes int) bool {
-	if !c.yields(a, bytes, bytes) && a.Take(bytes) {
+	if !c.yields(a, bytes) && a.Take(bytes) {
 		return true
 	}
 	told := make(chan struct{})

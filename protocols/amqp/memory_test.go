@@ -71,6 +71,40 @@ func TestBlockedPublishersLeaveMemoryForOtherShards(t *testing.T) {
 	})
 }
 
+// blockWith adds a blocked connection that holds so many eighths of the pool for publishes.
+func (s *scene) blockWith(eighths int) {
+	s.connect(noHeartbeats)
+	s.options.blocked("queue alarm is held")
+	s.options.shared.Inflow.Add(int(s.port.o.Budget.Publishes.Limit())/8*eighths, 0)
+}
+
+func TestOnlyPublishesThatTheLeaderWouldRefuseYield(t *testing.T) {
+	for _, body := range []string{"0123456789", strings.Repeat("0123456789", 50_000)} {
+		withMemory(t, 8, smallNode, func(s *scene) {
+			s.blockWith(8) // as when many large messages were under way
+			other := s.connect(noHeartbeats)
+			for range 2 {
+				s.connect(noHeartbeats).write(message(1, "alarm", body))
+				time.Sleep(time.Minute)
+				other.write(message(1, "beside", body), message(1, "beside", body))
+				require.Equal(s, []string{"asked about beside", "publish beside 0123456789", "publish beside 0123456789"}, s.happened())
+			}
+		})
+	}
+}
+
+func TestAConsumerAcksBehindASmallHeldPublish(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		s.blockWith(6)
+		c := s.connect(usual)
+		c.open(2)
+		c.send(2, &frame.BasicConsume{})
+		s.happened()
+		c.write(message(1, "alarm", "x"), method(2, &frame.BasicAck{DeliveryTag: 1}))
+		require.Len(s, s.happened(), 2)
+	})
+}
+
 func TestInterleavedMessagesDoNotWaitForEachOther(t *testing.T) {
 	withMemory(t, 20, smallNode, func(s *scene) {
 		const clients, size = 12, 500_000

@@ -74,7 +74,7 @@ func withMemory(t *testing.T, connections int, limit int64, play func(s *scene))
 			if other != nil {
 				return other(ctx, o)
 			}
-			return fakeSession{s}, nil
+			return fakeSession{s, o.blocked}, nil
 		})
 		defer func() {
 			s.port.Close()
@@ -180,19 +180,31 @@ func (s *scene) happened() (events []string) {
 	return events
 }
 
-type fakeSession struct{ *scene }
+type fakeSession struct {
+	*scene
+	blocked func(reason string)
+}
 
 func (s fakeSession) open(link *channel.Link) handler {
 	s.set(func() { s.link = link })
 	return fakeHandler{s.scene, link}
 }
 
-// blockedBy says that only the shard of the queue "alarm" refuses messages.
+// blockedBy says that only the shard of the queues "alarm" and "beside" blocks connections.
 func (s fakeSession) blockedBy(name string) api.Cause {
-	if name == "alarm" {
+	if name == "alarm" || name == "beside" {
 		return api.CauseDisk
 	}
 	return api.CauseNone
+}
+
+func (s fakeSession) waits(m *frame.BasicPublish, _ []byte) bool {
+	if m.RoutingKey != "alarm" {
+		s.note("asked about " + m.RoutingKey)
+		return false
+	}
+	s.blocked("low on disk")
+	return true
 }
 
 func (s fakeSession) relogin(access.Principal) {}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	rabbit "github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/basic"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/declare"
@@ -38,6 +39,8 @@ type session interface {
 	relogin(access.Principal)
 	// blockedBy is client.Conn.BlockedBy.
 	blockedBy(name string) api.Cause
+	// waits is client.Conn.RouteWaits. The properties are empty if they have not been read yet.
+	waits(m *frame.BasicPublish, properties []byte) bool
 	// wait returns why the session has ended, or nil if stop is closed first.
 	wait(stop <-chan struct{}) *frame.Error
 	// close is called once, after the handlers are closed.
@@ -71,6 +74,7 @@ type sessionOptions struct {
 // brokerSession is a session on a client.Conn.
 type brokerSession struct {
 	client  *client.Conn
+	shared  *channel.Connection
 	pipes   *pipes
 	declare *declare.Shared
 	basic   basic.Shared
@@ -96,7 +100,7 @@ func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 	if err := s.client.RequireMachineVersion(ctx, machineVersion); err != nil {
 		return nil, errors.Join(refusedOpen(err), s.client.Close())
 	}
-	o.shared.Client = s.client
+	s.shared, o.shared.Client = o.shared, s.client
 	s.declare = declare.NewShared(o.shared)
 	return s, nil
 }
@@ -137,6 +141,22 @@ func (s *brokerSession) open(link *channel.Link) handler {
 }
 
 func (s *brokerSession) blockedBy(name string) api.Cause { return s.client.BlockedBy(name) }
+
+func (s *brokerSession) waits(m *frame.BasicPublish, properties []byte) bool {
+	if len(properties) == 0 {
+		properties = []byte{0, 0} // no flags
+	}
+	c := s.shared
+	composer := rabbit.Composer{Sender: rabbit.Sender{
+		Vhost: c.Vhost, User: c.User, Login: c.Login, Rules: c.Rules, ReplyQueue: func() string { return rabbit.DirectReplyTo },
+	}}
+	route, err := composer.Compose(m.Exchange, m.RoutingKey, properties, nil)
+	if err != nil {
+		return false // the publish fails too
+	}
+	route.ReplyQueue = "" // it chooses no queue
+	return s.client.RouteWaits(c.Context, *route)
+}
 
 func (s *brokerSession) relogin(p access.Principal) { s.pipes.relogin(p) }
 

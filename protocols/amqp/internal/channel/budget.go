@@ -94,6 +94,7 @@ func (f *Inflow) Reserve(bytes int) error {
 	defer f.mu.Unlock()
 	if account != f.account {
 		f.account.Pin(copies * -f.pinned)
+		f.account.Rest(-f.resting)
 		f.account.Give(copies*f.taken - f.resting)
 		f.account, f.taken, f.pinned, f.resting = account, 0, 0, 0
 	}
@@ -152,17 +153,18 @@ func (f *Inflow) add(used, unfinished int) {
 	}
 	resting := 0
 	if f.blocked {
-		resting = f.used - f.unfinished
+		resting = f.used
 	}
 	if resting != f.resting {
 		f.account.Give(resting - f.resting) // a negative number takes them back
+		f.account.Rest(resting - f.resting)
 		f.resting = resting
 	}
 	switch spare := f.taken - f.used; {
 	case spare < 0:
 		f.account.Force(copies * -spare)
 		f.taken = f.used
-	case spare > 2*stepBytes, spare > 0 && f.used == 0:
+	case spare > 2*stepBytes, spare > 0 && (f.used == 0 || f.blocked):
 		f.account.Give(copies * spare)
 		f.taken = f.used
 	}

@@ -60,15 +60,19 @@ type Error struct {
 	Text string
 }
 
-// Errorf returns an error whose text begins with the name of its code, as in "NOT_FOUND - no queue". The
-// text is valid UTF-8 of at most 255 bytes, because some clients cannot decode anything else.
+// Errorf returns an error whose text begins with the name of its code, as in "NOT_FOUND - no queue".
 func Errorf(code uint16, format string, args ...any) *Error {
-	text := strings.ToValidUTF8(codes[code].name+" - "+fmt.Sprintf(format, args...), "?")
+	return &Error{Code: code, Text: ShortText(codes[code].name + " - " + fmt.Sprintf(format, args...))}
+}
+
+// ShortText returns a text as valid UTF-8 of at most 255 bytes, because some clients cannot decode anything else.
+func ShortText(text string) string {
+	text = strings.ToValidUTF8(text, "?")
 	if len(text) > math.MaxUint8 {
 		const more = "..."
 		text = strings.ToValidUTF8(text[:math.MaxUint8-len(more)], "") + more
 	}
-	return &Error{Code: code, Text: text}
+	return text
 }
 
 func (e *Error) Error() string { return e.Text }
