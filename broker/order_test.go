@@ -67,6 +67,11 @@ func newStage(t *testing.T, v command.Version, change ...func(*Options)) *stage 
 
 // dial connects a client that stays with its node.
 func (s *stage) dial(b *Broker, opts ...client.Option) *client.Conn {
+	return s.dialThrough(b, func(c net.Conn) net.Conn { return c }, opts...)
+}
+
+// dialThrough is like dial, and lets wrap replace the node's end of each connection.
+func (s *stage) dialThrough(b *Broker, wrap func(net.Conn) net.Conn, opts ...client.Option) *client.Conn {
 	var served sync.WaitGroup
 	dialer := func(context.Context, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
@@ -75,7 +80,7 @@ func (s *stage) dial(b *Broker, opts ...client.Option) *client.Conn {
 		s.mu.Unlock()
 		served.Go(func() {
 			if preface, err := transport.ReadPreface(theirs); err == nil {
-				b.Serve(theirs, preface)
+				b.Serve(wrap(theirs), preface)
 			}
 		})
 		return ours, nil

@@ -256,7 +256,7 @@ func TestLeaderSoonHearsThatASmallNodeIsShortOfMemory(t *testing.T) {
 			other(0)
 			time.Sleep(idle)
 			require.Zero(t, shortageOf(l))
-			other(60 << 20)
+			other(68 << 20)
 			time.Sleep(diskPollMax / 5)
 			require.Equal(t, budget.Backlog, shortageOf(l), idle)
 		}

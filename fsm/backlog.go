@@ -59,14 +59,15 @@ func (s *view) backlogOf(q *queue) Backlog {
 }
 
 // cannotGrow reports whether a queue is at a limit of its own, at which it refuses or deletes messages.
-func (q *queue) cannotGrow() bool {
-	one := amount{1, q.bytes / max(1, q.messageCount())}
+// Messages differ in size, so a queue within 1/64 of its limit counts as being there.
+func (s *view) cannotGrow(q *queue) bool {
+	more := amount{1 + q.messageCount()/64, q.bytes/max(1, q.messageCount()) + q.bytes/64}
 	deletes := q.dropsDead(api.DeathOverflow)
-	if q.fitsAll(one.messages, one.bytes) != api.CauseNone {
-		return q.settings.Overflow != api.OverflowDropOldest || deletes
+	if letters, ok := s.queues.Get(q.deadLetter); ok && q.fitsAll(more.messages, more.bytes) != api.CauseNone {
+		return q.settings.Overflow != api.OverflowDropOldest || deletes || letters.fitsAll(more.messages, more.bytes) != api.CauseNone
 	}
 	// A limit of ready messages does not bound a backlog of delayed ones.
-	return q.readyCause(one) != api.CauseNone && q.asideBytes <= q.readyBytes() && (q.rules().RefuseWhenFull || deletes)
+	return q.readyCause(more) != api.CauseNone && q.asideBytes <= q.readyBytes() && (q.rules().RefuseWhenFull || deletes)
 }
 
 // largestHeld returns the largest of some queues that is held. size returns the backlog by which a queue is judged.
@@ -77,7 +78,7 @@ func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Bac
 			continue
 		}
 		cause := rule(size(q))
-		if cause == api.CauseNone || q.cannotGrow() {
+		if cause == api.CauseNone || s.cannotGrow(q) {
 			continue
 		}
 		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes {
