@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -80,6 +81,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 		return refuse(code, "%s", text)
 	}
 	// Some options need a later machine version. The highest comes first, because it includes the others.
+	if c.NamesKeepRejected() {
+		return in.require(command.VersionKeepRejected, "keep-rejected")
+	}
 	if c.NamesWaitForRetry() {
 		return in.require(command.VersionWaitForRetry, "waiting for retries")
 	}
@@ -189,6 +193,18 @@ func describeOptions(c *api.OptionsChange) string {
 		parts = append(parts, "removes "+api.Count(n, "label"))
 	}
 	return strings.Join(parts, ", ")
+}
+
+// overflowReasons returns a warning if a policy defeats the limit of a queue. name is that of the queue or of its
+// dead-letter queue.
+func overflowReasons(s fsm.View, name string) []transport.ExplainReason {
+	name = strings.TrimSuffix(name, api.DeadLetterSuffix)
+	q, _ := s.Queue(name)
+	o, _ := s.QueueOptions(name)
+	if !policy.ReadLabels(name, policy.LabelMap(o.Labels)).KeepsOverflow(q.Settings, o) {
+		return nil
+	}
+	return []transport.ExplainReason{{Kind: api.ExplainKeepsOverflow, Text: "the queue " + policy.OverflowWarning}}
 }
 
 // ruleText returns the text of ExplainOwned or ExplainUnused, two causes that come from the options of a queue.

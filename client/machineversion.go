@@ -26,6 +26,9 @@ const versionMinAge = 4
 // versionWaitForRetry is the first machine version with QueueOptions.WaitForRetry.
 const versionWaitForRetry = 6
 
+// versionKeepRejected is the first machine version with QueueOptions.KeepRejected.
+const versionKeepRejected = 7
+
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 

@@ -50,10 +50,10 @@ func (s *Setup) policySteps() []Step {
 // policyKeys returns the definition of the policy, and the settings that have no key. It names the native defaults
 // that an AMQP queue lacks, because the forecast assumes them.
 func (s *Setup) policyKeys() (keys table.Table, rest []Option) {
-	set, q := &s.Settings, &settings.Queue{QueueSettings: s.Settings}
+	set, q := &s.Settings, &settings.Queue{QueueSettings: s.Settings, QueueOptions: client.QueueOptions{KeepRejected: true}}
 	for _, key := range policy.SettingKeys {
 		one := settings.ByFlag(key)
-		if !one.In(q).IsZero() || key == "retry" || key == "failure-limit" || key == "drop-dead-letters" {
+		if !one.In(q).IsZero() || key == "retry" || key == "failure-limit" {
 			keys = keys.With(key, keyValue(one, q))
 		}
 	}
@@ -68,8 +68,6 @@ func (s *Setup) policyKeys() (keys table.Table, rest []Option) {
 	// A subscription that is not required drops its oldest messages, as an AMQP queue does by default.
 	if set.Overflow != client.OverflowDropOldest && (s.Topic() == "" || s.required()) {
 		keys = keys.With(policy.Overflow, table.Text("reject-publish"))
-	} else if !set.ExpiredDead {
-		keys = keys.Without("drop-dead-letters") // it would keep the dropped messages
 	}
 	covered := slices.Concat(policy.SettingKeys, []string{"max-messages", "max-bytes", "ttl", "overflow", "lease"}) // AMQP has no leases
 	return keys, slices.DeleteFunc(Options(*set), func(o Option) bool { return slices.Contains(covered, o.Flag) })

@@ -94,7 +94,7 @@ func (p Pattern) Commands() (all []string) {
 }
 
 // retryKeys keep a failing message from holding up its group for ever.
-const retryKeys = `{"retry":"exponential","failure-limit":10,"drop-dead-letters":false}`
+const retryKeys = `{"retry":"exponential","failure-limit":10,"keep-rejected":true}`
 
 // Patterns is the decision table of `ferry choose`.
 var Patterns = []Pattern{

@@ -26,7 +26,7 @@ func (l *scriptLine) options() api.QueueOptions {
 }
 
 // rules parses: [owned] [auto-delete] [unused=ms] [ready=N] [ready-bytes=N] [refuse] [highest=N] [drop-dead] [dlx=exchange[:key]]
-// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms] [wait-for-retry]
+// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms] [wait-for-retry] [keep-rejected]
 func (l *scriptLine) rules() api.QueueRules {
 	limit := func(key string) api.Limit {
 		_, set := l.get(key)
@@ -35,7 +35,7 @@ func (l *scriptLine) rules() api.QueueRules {
 	r := api.QueueRules{Owned: l.flag("owned"), AutoDelete: l.flag("auto-delete"), ExpiresAfterMs: l.num("unused", 0), MaxReady: limit("ready"),
 		MaxReadyBytes: limit("ready-bytes"), RefuseWhenFull: l.flag("refuse"), MaxPriority: limit("highest"), DropDeadLetters: l.flag("drop-dead"),
 		Unique: l.flag("unique"), UniqueReplace: l.flag("unique-replace"), DeadLetterTTLMs: l.num("dlq-ttl", 0), MinAgeMs: l.num("min-age", 0),
-		WaitForRetry: l.flag("wait-for-retry")}
+		WaitForRetry: l.flag("wait-for-retry"), KeepRejected: l.flag("keep-rejected")}
 	route := &r.DeadLetterRoute
 	_, route.Set = l.get("dlx")
 	route.Exchange, route.Key, route.HasKey = strings.Cut(l.text("dlx"), ":")

@@ -35,7 +35,6 @@ const (
 	keyExchange   = "dead-letter-exchange"
 	keyRoutingKey = "dead-letter-key"
 	keyRefuse     = "refuse-when-full"
-	keyWaits      = "wait-for-retry"
 	keyLabels     = "labels"
 	keyTenants    = "tenants"
 )
@@ -177,26 +176,41 @@ func settingFields(scope settings.Scope) (all []field[Queue]) {
 		if subscriptionOverflow || optionalDuration {
 			f.byDefault = ""
 		}
-		if s.Flag == keyWaits {
-			f.write = writeWaits
+		if w, is := policySwitches[s.Flag]; is {
+			f.write = w.write
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// policyWaits reports whether the label of a queue says that a policy has switched on wait-for-retry.
-func (q *Queue) policyWaits() bool {
-	return policy.ReadLabels(q.Name, q.Options.Labels).WaitsForRetry()
+// policySwitch is an option that a policy can switch on, and that an older release leaves out of its exports.
+type policySwitch struct {
+	in       func(*Queue) *bool
+	recorded func(policy.Declared) bool
 }
 
-// writeWaits writes the key wait-for-retry. Other keys are left out when they are false. This one is written even
-// as false if the queue's label says that a policy gives it, because keepWaits may read a missing key as true then.
-func writeWaits(q *Queue) *yaml.Node {
-	if !q.Options.WaitForRetry && !q.policyWaits() {
+// policySwitches has these options by their keys.
+var policySwitches = map[string]policySwitch{
+	"wait-for-retry": {func(q *Queue) *bool { return &q.Options.WaitForRetry }, policy.Declared.WaitsForRetry},
+	policy.KeepRejected: {
+		func(q *Queue) *bool { return &q.Options.KeepRejected },
+		func(d policy.Declared) bool { return d.Switches(policy.KeepRejected, true) },
+	},
+}
+
+// byPolicy reports whether the label of a queue says that a policy has switched the option on.
+func (w policySwitch) byPolicy(q *Queue) bool {
+	return w.recorded(policy.ReadLabels(q.Name, q.Options.Labels))
+}
+
+// write writes the option. Other keys are left out when they are false. This one is written even as false if a
+// policy gives it, because keepSwitches may read a missing key as true then.
+func (w policySwitch) write(q *Queue) *yaml.Node {
+	if !*w.in(q) && !w.byPolicy(q) {
 		return nil
 	}
-	return plainNode(strconv.FormatBool(q.Options.WaitForRetry))
+	return plainNode(strconv.FormatBool(*w.in(q)))
 }
 
 // settingField returns the field for one setting. get returns all settings of a definition, and set stores

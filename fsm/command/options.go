@@ -28,6 +28,12 @@ const VersionWaitForRetry Version = 6
 // WaitsForRetries reports whether an exclusive queue can stop its deliveries while a message waits for a retry.
 func (v Version) WaitsForRetries() bool { return v >= VersionWaitForRetry }
 
+// VersionKeepRejected is the first version with the option KeepRejected.
+const VersionKeepRejected Version = 7
+
+// KnowsKeepRejected reports whether a queue can keep its rejected messages while it drops its overflow.
+func (v Version) KnowsKeepRejected() bool { return v >= VersionKeepRejected }
+
 // RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
 // age counts from then, and its deliveries say that it was moved.
 func (v Version) RemembersMoves() bool { return v >= 4 }
@@ -147,13 +153,17 @@ func (f *codec) options(o *api.QueueOptions) {
 	f.bool(&r.Unique)
 	f.bool(&r.UniqueReplace)
 	f.uint(&r.DeadLetterTTLMs)
-	// Version 4 has added MinAgeMs, and version 6 WaitForRetry behind it. So MinAgeMs is written, even as 0, if
-	// WaitForRetry is set.
-	if f.extended(r.MinAgeMs != 0 || r.WaitForRetry) {
-		f.uint(&r.MinAgeMs)
-		if f.extended(r.WaitForRetry) {
-			f.bool(&r.WaitForRetry)
-		}
+	// Versions 4, 6 and 7 have each added a field. A field is written, even as zero, if a later one is set.
+	if !f.extended(r.MinAgeMs != 0 || r.WaitForRetry || r.KeepRejected) {
+		return
+	}
+	f.uint(&r.MinAgeMs)
+	if !f.extended(r.WaitForRetry || r.KeepRejected) {
+		return
+	}
+	f.bool(&r.WaitForRetry)
+	if f.extended(r.KeepRejected) {
+		f.bool(&r.KeepRejected)
 	}
 }
 

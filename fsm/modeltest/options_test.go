@@ -171,7 +171,7 @@ func (g *generator) changeOptions(t *rapid.T) Command {
 	x := &command.QueueOptions{OpHeader: g.header(t), Queue: g.queue(t)}
 	x.Change = api.OptionsChange{Set: g.options(t), RemoveTarget: percent(t, "remove target") < 20}
 	if percent(t, "remove rules") < 30 {
-		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 11+onlyIf(g.m.version >= 4, 1)+onlyIf(g.m.version >= 6, 1)))
+		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 11+onlyIf(g.m.version >= 4, 1)+onlyIf(g.m.version >= 6, 1)+onlyIf(g.m.version >= 7, 1)))
 	}
 	for range choose(t, "removed labels", 0, 0, 1, 2) {
 		x.Change.RemoveLabels = append(x.Change.RemoveLabels, choose(t, "label", labelNames...))

@@ -38,6 +38,7 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.RefuseWhenFull = set.RefuseWhenFull || (r.RefuseWhenFull && kept(api.RuleRefuseWhenFull))
 	next.DropDeadLetters = set.DropDeadLetters || (r.DropDeadLetters && kept(api.RuleDropDeadLetters))
 	next.WaitForRetry = set.WaitForRetry || (r.WaitForRetry && kept(api.RuleWaitForRetry))
+	next.KeepRejected = set.KeepRejected || (r.KeepRejected && kept(api.RuleKeepRejected))
 	next.UniqueReplace = set.UniqueReplace || (r.UniqueReplace && kept(api.RuleUnique) && kept(api.RuleUniqueReplace))
 	next.Unique = set.Unique || set.UniqueReplace || (r.Unique && kept(api.RuleUnique))
 	next.DeadLetterTTLMs = cmp.Or(set.DeadLetterTTLMs, onlyIf(kept(api.RuleDeadLetterTTL), r.DeadLetterTTLMs))
@@ -141,8 +142,11 @@ func (m *Model) removeOwned(s *session) {
 func (o options) forwards() bool { return o.target != "" || o.rules.DeadLetterRoute.Set }
 
 func (q *queue) dropsDead(reason string) bool {
-	return q.options.rules.DropDeadLetters && !q.options.forwards() &&
-		slices.Contains([]string{api.DeathRejected, api.DeathExpired, api.DeathOverflow}, reason)
+	dropped := []string{api.DeathOverflow}
+	if !q.options.rules.KeepRejected {
+		dropped = append(dropped, api.DeathRejected, api.DeathExpired)
+	}
+	return q.options.rules.DropDeadLetters && !q.options.forwards() && slices.Contains(dropped, reason)
 }
 
 // endUnused deletes a queue, unless it has dead letters to forward or is about to have some.
@@ -270,6 +274,7 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 		r.MinAgeMs = uint64(choose(t, "minimum age", 0, 0, 2500, 30_000))
 	}
 	r.WaitForRetry = g.m.version >= 6 && percent(t, "wait for retry") < 50
+	r.KeepRejected = g.m.version >= 7 && percent(t, "keep rejected") < 40
 	r.Unique, r.UniqueReplace = g.jobRules(t)
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}

@@ -77,7 +77,7 @@ func (k policyKind) put(c *call) error {
 	for _, warning := range declaration.TimeoutWarnings(c.Context(), c.conn, isSet) {
 		c.o.Logger.Warn("a key of a policy has no effect", "vhost", p.Vhost, "why", warning)
 	}
-	c.warnOfSkipped()
+	c.warnOfQueues()
 	return c.done(len(found) == 0, nil)
 }
 
@@ -87,21 +87,25 @@ func (k policyKind) delete(c *call) error {
 	if err := declaration.DeletePolicy(c.Context(), c.conn, p); err != nil {
 		return err
 	}
-	c.warnOfSkipped()
+	c.warnOfQueues()
 	return c.done(false, nil)
 }
 
-// warnOfSkipped logs the queues that have not got a change of policies, because they are not empty.
-func (c *call) warnOfSkipped() {
+// warnOfQueues logs the queues that have not got a change of policies, because they are not empty, and those
+// whose length limit a policy defeats.
+func (c *call) warnOfQueues() {
 	ctx, cancel := context.WithTimeout(c.Context(), lossesTime)
 	defer cancel()
 	if skipped, _ := declaration.Skipped(ctx, c.conn, c.vhost); len(skipped) > 0 { // the change is made
 		c.o.Logger.Warn("a change of a policy has skipped queues that are not empty", "vhost", string(c.vhost), "policy", c.path["name"],
 			"count", len(skipped), "queues", strings.Join(skipped[:min(len(skipped), lossesLogged)], "; "))
 	}
+	if unbounded, _ := declaration.Unbounded(ctx, c.conn, c.vhost); len(unbounded) > 0 {
+		c.o.Logger.Warn("a policy defeats a length limit", "vhost", string(c.vhost), "why", unbounded[0])
+	}
 }
 
-// Limits of warnOfLosses and warnOfSkipped.
+// Limits of warnOfLosses and warnOfQueues.
 const (
 	lossesTime   = 2 * time.Second
 	lossesLogged = 10

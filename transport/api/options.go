@@ -57,6 +57,11 @@ func (c *OptionsChange) NamesWaitForRetry() bool {
 	return c.Set.Rules.WaitForRetry || c.RemoveRules&RuleWaitForRetry != 0
 }
 
+// NamesKeepRejected reports whether the change sets or removes KeepRejected, which needs machine version 7.
+func (c *OptionsChange) NamesKeepRejected() bool {
+	return c.Set.Rules.KeepRejected || c.RemoveRules&RuleKeepRejected != 0
+}
+
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (c *OptionsChange) Fault() (Code, string) {

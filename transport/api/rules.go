@@ -40,6 +40,10 @@ type QueueRules struct {
 	// From machine version 6 on:
 
 	WaitForRetry bool // an exclusive queue delivers nothing while a message waits for a retry
+
+	// From machine version 7 on:
+
+	KeepRejected bool // DropDeadLetters drops only overflow, and rejected and failed letters wait for a route
 }
 
 // FitSubscription reports whether a subscription can have the rules.
@@ -93,8 +97,9 @@ const (
 	RuleDeadLetterTTL
 	RuleMinAge
 	RuleWaitForRetry
+	RuleKeepRejected
 
-	allRules = RuleWaitForRetry<<1 - 1
+	allRules = RuleKeepRejected<<1 - 1
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -113,6 +118,7 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeField(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
 	changeField(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
 	changeField(&r.WaitForRetry, set.WaitForRetry, remove&RuleWaitForRetry)
+	changeField(&r.KeepRejected, set.KeepRejected, remove&RuleKeepRejected)
 	return r
 }
 
@@ -160,7 +166,8 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.MaxReady.Set, "%s %s", full, Count(r.MaxReady.Max, "ready message"))
 	add(r.MaxReadyBytes.Set, "%s %s", full, Count(r.MaxReadyBytes.Max, "ready byte"))
 	add(r.MaxPriority.Set, "highest priority %d", r.MaxPriority.Max)
-	add(r.DropDeadLetters && !r.DeadLetterRoute.Set, "drops dead letters")
+	add(r.DropDeadLetters && !r.DeadLetterRoute.Set && !r.KeepRejected, "drops dead letters")
+	add(r.KeepRejected, "keeps rejected messages")
 	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
 	add(r.DeadLetterTTLMs > 0, "dead letters expire after %s", duration.Format(time.Duration(r.DeadLetterTTLMs)*time.Millisecond))
 	add(r.MinAgeMs > 0, "no message expires before it has waited %s", duration.Format(time.Duration(r.MinAgeMs)*time.Millisecond))

@@ -142,7 +142,7 @@ func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
 		f.Detail = "They go to " + s.title(q.DeadLetterTarget) + "."
 	case !q.KeepsLetters():
 		f.Detail = "They go to " + visible.Lines(q.Rules.DeadLetterRoute.Text()) + "."
-	case q.Rules.DropDeadLetters && (!seen || letters.Backlog() == 0):
+	case q.Rules.DropDeadLetters && !q.Rules.KeepRejected && (!seen || letters.Backlog() == 0):
 		f.Harm, f.Detail, f.Command = Dead, "The queue keeps only those that reached its failure limit.", remedy.Ferry("queue show", q.Name)
 	case seen:
 		return nil

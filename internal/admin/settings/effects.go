@@ -14,7 +14,10 @@ import (
 // maxCounted limits the messages that a forecast reads. Beyond it, a number is an upper bound.
 const maxCounted = 10_000
 
-const unrouted = "the exchange permanently deletes those that it routes to no queue"
+const (
+	unrouted     = "the exchange permanently deletes those that it routes to no queue"
+	waitNoLonger = "those that wait for a route can be deleted permanently"
+)
 
 // Effect is what a change does to the messages that a queue has.
 type Effect struct {
@@ -77,6 +80,7 @@ func (f *Forecast) reroutes() bool {
 
 func (f *Forecast) onLetters() []Effect {
 	has := "it has " + api.Count(f.Letters, "dead letter") + ", and "
+	dropsUnrouted := f.Next.Rules.DeadLetterRoute.Set && !f.Next.Rules.KeepRejected
 	switch ttl, old := letterTTL(f.Next), letterTTL(f.Was); {
 	case f.Letters == 0:
 	case ttl > 0 && (old == 0 || ttl < old):
@@ -90,8 +94,10 @@ func (f *Forecast) onLetters() []Effect {
 			Text: has + "those older than " + duration.Format(ttl) + " are deleted permanently at once" + amount(n, exact, "dead letter")}}
 	case f.reroutes():
 		return []Effect{{Flag: Exchange.Flag, Loses: true, Text: has + unrouted}}
-	case f.Was.AMQPDeclaration != "" && f.Next.Rules.DeadLetterRoute.Set && f.Next.Rules.DropDeadLetters && !f.Was.Rules.DropDeadLetters:
-		return []Effect{{Flag: "drop-dead-letters", Loses: true, Text: has + "those that wait for a route can be deleted permanently"}}
+	case dropsUnrouted && f.Was.Rules.KeepRejected:
+		return []Effect{{Flag: "keep-rejected", Loses: true, Text: has + waitNoLonger}}
+	case dropsUnrouted && f.Was.AMQPDeclaration != "" && f.Next.Rules.DropDeadLetters && !f.Was.Rules.DropDeadLetters:
+		return []Effect{{Flag: "drop-dead-letters", Loses: true, Text: has + waitNoLonger}}
 	case forwards(f.Next) && f.Next.Rules.DropDeadLetters: // as AMQP declares a queue
 		for _, l := range f.newLimits() {
 			if l.Name == api.LimitReadyBytes || (l.Name == api.LimitReady && l.Used+f.Letters > l.Max) {

@@ -22,6 +22,7 @@ type Options struct {
 	UniqueReplace      bool    `json:"unique_replace,omitempty"`
 	MinAgeMillis       uint64  `json:"min_age_ms,omitempty"`
 	WaitForRetry       bool    `json:"wait_for_retry,omitempty"`
+	KeepRejected       bool    `json:"keep_rejected,omitempty"`
 }
 
 func optionsOf(q *client.QueueInfo) Options {
@@ -32,7 +33,7 @@ func optionsOf(q *client.QueueInfo) Options {
 		RefuseWhenFull: r.RefuseWhenFull, MaxPriority: optional(r.MaxPriority.Set, r.MaxPriority.Max), DropDeadLetters: r.DropDeadLetters,
 		DeadLetterExchange: optional(route.Set, route.Exchange), DeadLetterKey: optional(route.HasKey, route.Key),
 		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace, MinAgeMillis: r.MinAgeMs,
-		WaitForRetry: r.WaitForRetry,
+		WaitForRetry: r.WaitForRetry, KeepRejected: r.KeepRejected,
 	}
 }
 

@@ -118,7 +118,7 @@ func Skipped(ctx context.Context, conn *client.Conn, v vhost.Name) (warnings []s
 	return warnings, err
 }
 
-// QueueWarnings describes the keys of a queue's policies that have no effect on it.
+// QueueWarnings describes the keys of a queue's policies that have no effect on it, or defeat its length limit.
 func QueueWarnings(ctx context.Context, conn *client.Conn, info *client.QueueInfo, labels map[string]string, opts ...client.ReadOption) []string {
 	if _, declared := inLabels(labels); !declared {
 		return nil
@@ -137,6 +137,9 @@ func QueueWarnings(ctx context.Context, conn *client.Conn, info *client.QueueInf
 	})
 	if why := skippedIn(&x, info, labels); why != "" {
 		warnings = append(warnings, why)
+	}
+	if keepsOverflow(info.Name, settings.Of(info), labels) {
+		warnings = append(warnings, "it "+policy.OverflowWarning)
 	}
 	return warnings
 }

@@ -36,7 +36,7 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 		name := vhost.Original(u.Native, u.Queue.Labels)
 		dropping.AddDropping(u, &u.Queue.QueueOptions)
 		_, limited := PolicyOf(u.Queue.Labels).Settings.Get("failure-limit")
-		if !limited && slices.Contains(u.flags, "failure-limit") && u.Queue.DeadLetterRoute != nil && policy.ReadLabels(u.Native, u.Queue.Labels).Type == policy.Quorum {
+		if !limited && !u.Queue.KeepRejected && slices.Contains(u.flags, "failure-limit") && u.Queue.DeadLetterRoute != nil && policy.ReadLabels(u.Native, u.Queue.Labels).Type == policy.Quorum {
 			if letters, err := conn.Queue(ctx, u.was.DeadLetter); err != nil || letters.Ready > 0 { // in doubt, warn
 				losses = append(losses, fmt.Sprintf("queue %q: its dead letters that wait for a route can be deleted permanently", name))
 			}
@@ -75,7 +75,7 @@ func (t *Tally) add(queue, text string) {
 // options next. These are the update's own, unless a file defines the queue too.
 func (t *Tally) AddDropping(u *Update, next *client.QueueOptions) {
 	drops := func(o *client.QueueOptions) bool {
-		return o.DropDeadLetters && o.DeadLetterRoute == nil && o.DeadLetterTarget == ""
+		return o.DropDeadLetters && !o.KeepRejected && o.DeadLetterRoute == nil && o.DeadLetterTarget == ""
 	}
 	if !drops(&u.Queue.QueueOptions) || !drops(next) {
 		return
@@ -83,9 +83,23 @@ func (t *Tally) AddDropping(u *Update, next *client.QueueOptions) {
 	switch name := vhost.Original(u.Native, u.Queue.Labels); {
 	case u.was.Rules.DeadLetterRoute.Set:
 		t.add(name, "will have no dead-letter exchange, and delete rejected and expired messages")
-	case !u.was.Rules.DropDeadLetters:
-		t.add(name, `will delete the rejected and overflowed messages from now on: to go on keeping them, give a policy the key "drop-dead-letters":false`)
+	case !u.was.Rules.DropDeadLetters, u.was.Rules.KeepRejected:
+		key, value := policy.KeepingKey(u.version)
+		t.add(name, fmt.Sprintf("will delete the rejected messages from now on: to go on keeping them, give a policy the key %q:%s", key, value.String()))
 	}
+}
+
+// AddUnbounded counts a queue if its policy defeats its length limit.
+func (t *Tally) AddUnbounded(native string, q *settings.Queue, labels map[string]string) {
+	if keepsOverflow(native, q, labels) {
+		t.add(vhost.Original(native, labels), policy.OverflowWarning)
+	}
+}
+
+func keepsOverflow(native string, q *settings.Queue, labels map[string]string) bool {
+	return policy.ReadLabels(native, labels).KeepsOverflow(
+		api.QueueSettings{MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: api.Overflow(q.Overflow), DLQMessages: q.DLQMessages, DLQBytes: q.DLQBytes},
+		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules()})
 }
 
 // Warnings returns a sentence for each text.
@@ -94,6 +108,26 @@ func (t *Tally) Warnings() (all []string) {
 		all = append(all, fmt.Sprintf("%s, such as %q, %s", api.Count(t.byText[text].queues, "queue"), t.byText[text].example, text))
 	}
 	return all
+}
+
+// Unbounded warns of the queues of a virtual host in which a policy defeats the length limit of an argument or policy.
+func Unbounded(ctx context.Context, conn *client.Conn, v vhost.Name) (warnings []string, _ error) {
+	hasBothKeys := func(q *client.QueueInfo) bool {
+		return strings.Contains(q.AMQPDeclaration, policy.DropDead) && strings.Contains(q.AMQPDeclaration, policy.MaxLength)
+	}
+	x, err := conn.Extras(ctx)
+	hasKey := func(p access.Policy) bool {
+		return v.Is(p.Vhost) && strings.Contains(string(p.Definition), policy.DropDead)
+	}
+	if err != nil || !slices.ContainsFunc(x.Policies, hasKey) { // saves a pass over all queues
+		return nil, err
+	}
+	var unbounded Tally
+	err = eachSelected(ctx, conn, v.Prefix(), v.Has, hasBothKeys, func(q *client.QueueInfo, labels map[string]string) error {
+		unbounded.AddUnbounded(q.Name, settings.Of(q), labels)
+		return nil
+	})
+	return unbounded.Warnings(), err
 }
 
 // Overlaps describes the queues in which p would displace another policy, and those that it matches in vain,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -33,6 +34,10 @@ func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 	}
 	if _, _, needed := WithoutNewKeys(p, 0); needed > 0 {
 		if err := conn.RequireMachineVersion(ctx, needed); err != nil {
+			if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeUnsupported {
+				_, newest, _ := WithoutNewKeys(p, needed-1)
+				return &client.Error{Code: e.Code, Op: "set policy", Detail: strings.Join(newest, ", ") + ": " + e.Detail}
+			}
 			return err
 		}
 	}
@@ -105,6 +110,7 @@ type Update struct {
 	Queue    settings.Queue   // afterwards, without the labels of others
 	flags    []string
 	was      *client.QueueInfo
+	version  int // the machine version
 
 	needsEmpty bool    // it has changes that only an empty queue can get
 	otherwise  *Update // without these changes
@@ -176,7 +182,7 @@ func updateTo(c policy.Choice, x, set *access.Extras, info *client.QueueInfo, la
 	} else if len(flags) == 0 && maps.Equal(next.Labels, q.Labels) {
 		return nil
 	}
-	return &Update{Native: info.Name, Queue: next, flags: flags, was: info}
+	return &Update{Native: info.Name, Queue: next, flags: flags, was: info, version: version}
 }
 
 // GivesAlternate reports whether an exchange has the alternate of its policy in x.

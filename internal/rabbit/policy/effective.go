@@ -3,6 +3,7 @@ package policy
 import (
 	"math"
 	"slices"
+	"strconv"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -67,6 +68,14 @@ func (d Declared) HasBackoffKey() bool {
 	retry, given := text(settings, "retry")
 	_, delayed := d.Definition.Get(RetryType)
 	return given && retry != "immediate" && (d.Type != Quorum || (!delayed && !d.HasArgument(RetryType)))
+}
+
+// Switches reports whether the policies give one of SettingKeys this value. An update may have changed it since.
+func (d Declared) Switches(key string, on bool) bool {
+	field, _ := d.entries.Get(vhost.SettingsField)
+	settings, _ := field.Table()
+	v, _ := settings.Get(key)
+	return v.String() == strconv.FormatBool(on)
 }
 
 // WaitsForRetry reports whether a policy has switched on wait-for-retry. An update may have switched it off since.

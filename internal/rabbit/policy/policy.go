@@ -57,6 +57,9 @@ const (
 
 	ConsumerTimeout = "consumer-timeout" // see timeout.go
 
+	KeepRejected = "keep-rejected"
+	DropDead     = "drop-dead-letters"
+
 	DedupWindow   = "dedup-window"
 	DedupCapacity = "dedup-capacity"
 	Unique        = "unique"
@@ -112,13 +115,14 @@ var keyTable = []keyRow{
 	{"breaker", setting, 5, "Breaker"},
 	{"dispatch-rate", setting, 5, "DispatchRate"},
 	{"dispatch-burst", setting, 5, "DispatchBurst"},
-	{"drop-dead-letters", setting, 5, "DropDeadLetters"},
+	{DropDead, setting, 5, "DropDeadLetters"},
 	{"dlq-ttl", setting, 5, "DeadLetterTTLMs"},
 	{DedupWindow, setting, DedupVersion, "DedupMs"},
 	{DedupCapacity, setting, DedupVersion, "DedupCapacity"},
 	{Unique, setting, DedupVersion, "Unique"},
 	{UniqueReplace, setting, DedupVersion, "UniqueReplace"},
 	{Fair, setting, DedupVersion, "Fair"},
+	{KeepRejected, setting, 7, "KeepRejected"},
 }
 
 var (

@@ -9,13 +9,38 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // Protection is the definition of the policy "protect", in advice, help texts and the manual. It has one form,
 // because a policy replaces the one with its name.
 var Protection = table.Table{}.With("retry", table.Text("exponential")).With("failure-limit", table.Int(10)).
-	With("breaker", table.Bool(true)).With("drop-dead-letters", table.Bool(false))
+	With("breaker", table.Bool(true)).With(KeepRejected, table.Bool(true))
+
+// KeepingKey returns the key and value with which a policy keeps rejected messages in a machine version.
+func KeepingKey(version int) (string, table.Value) {
+	if version < AcceptedSince(KeepRejected) {
+		return DropDead, table.Bool(false)
+	}
+	return KeepRejected, table.Bool(true)
+}
+
+// OverflowWarning continues a sentence about queues for which KeepsOverflow is true.
+const OverflowWarning = `will keep all overflow as dead letters, so the length limit frees no space: ` +
+	`in the policy, replace "drop-dead-letters":false with "keep-rejected":true`
+
+// KeepsOverflow reports whether a policy defeats a limit of the queue, because the messages that the limit pushes
+// out collect in a dead-letter queue without a limit.
+func (d Declared) KeepsOverflow(s api.QueueSettings, o api.QueueOptions) bool {
+	forwards := o.DeadLetterTarget != "" || o.Rules.DeadLetterRoute.Set
+	if !d.Switches(DropDead, false) || forwards || s.DLQMessages > 0 || s.DLQBytes > 0 {
+		return false
+	}
+	return slices.ContainsFunc(api.QueueLimits(s, o, api.QueueUse{}), func(l api.QueueLimit) bool {
+		return l.Overflow == api.OverflowDropOldest && !l.Deletes
+	})
+}
 
 // breakerVersion is the first machine version whose breaker is advised. In older ones the poison messages that
 // cause most loops open it, fail as its probes, and hold up all other messages.
@@ -36,7 +61,10 @@ func ProtectCommand(x *access.Extras, version int, native string, labels map[str
 	if _, decided := definition.Get("retry"); decided || err != nil || !remedy.Fits(p.Pattern) {
 		return update
 	}
-	advised := Protection
+	advised := Protection.Without(KeepRejected)
+	if _, decided := definition.Get(DropDead); !decided {
+		advised = advised.With(KeepingKey(version))
+	}
 	if version < breakerVersion {
 		advised = advised.Without("breaker")
 	}

@@ -12,7 +12,7 @@ import (
 func TestTheAdvisedCommandDisplacesNoPolicy(t *testing.T) {
 	const (
 		queue  = "vhost.shop.jobs"
-		all    = ` '.*' '{"retry":"exponential","failure-limit":10,"breaker":true,"drop-dead-letters":false}' --operator --vhost shop`
+		all    = ` '.*' '{"retry":"exponential","failure-limit":10,"breaker":true,"keep-rejected":true}' --operator --vhost shop`
 		update = "ferry queue update vhost.shop.jobs --retry exponential"
 	)
 	labels := map[string]string{vhost.DeclarationLabel: `{"durable":true}`}
@@ -25,12 +25,14 @@ func TestTheAdvisedCommandDisplacesNoPolicy(t *testing.T) {
 		{access.Policy{Name: "quorum", Operator: true, Priority: -4}, `{"delivery-limit":3}`, "ferry policy set protect" + all + " --priority -5"},
 		{access.Policy{Name: "-it's", Operator: true, Pattern: "^jobs$", Priority: 7, ApplyTo: "queues"}, `{"failure-limit":3,"max-length":5}`,
 			`ferry policy set --operator --vhost shop --apply-to queues --priority 7 -- '-it'\''s' '^jobs$' ` +
-				`'{"failure-limit":3,"max-length":5,"retry":"exponential","breaker":true,"drop-dead-letters":false}'`},
+				`'{"failure-limit":3,"max-length":5,"retry":"exponential","breaker":true,"keep-rejected":true}'`},
+		{access.Policy{Name: "drops", Operator: true, Pattern: ".*"}, `{"drop-dead-letters":true}`,
+			`ferry policy set drops '.*' '{"drop-dead-letters":true,"retry":"exponential","failure-limit":10,"breaker":true}' --operator --vhost shop`},
 		{access.Policy{Name: "overridden", Operator: true}, `{"retry":"fixed"}`, update},
 		{access.Policy{Name: "zero byte", Operator: true, Pattern: "\x00|"}, `{}`, update},
 	} {
 		c.has.Vhost, c.has.Definition = "shop", []byte(c.definition)
-		assert.Equal(t, c.want, ProtectCommand(&access.Extras{Policies: []access.Policy{c.has}}, 6, queue, labels).String())
+		assert.Equal(t, c.want, ProtectCommand(&access.Extras{Policies: []access.Policy{c.has}}, 7, queue, labels).String())
 	}
 	assert.Equal(t, update, ProtectCommand(&access.Extras{}, 6, queue, nil).String(), "no policy applies to a native queue")
 	assert.Equal(t, update, ProtectCommand(nil, 6, queue, labels).String())

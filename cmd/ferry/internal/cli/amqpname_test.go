@@ -73,7 +73,10 @@ func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
 	x.ok("publish q a", "publish q b", "publish q c")
 	for _, step := range [][2]string{
 		{`set keep q {"drop-dead-letters":false}`, `^$`},
-		{`set keep q {"breaker":true}`, `"q", will delete the rejected .*"drop-dead-letters":false`},
+		{`set keep q {"breaker":true}`, `"q", will delete the rejected .*"keep-rejected":true`},
+		{`set keep q {"drop-dead-letters":false,"max-length":9}`, `"q", will keep all overflow .* with "keep-rejected":true`},
+		{`set keep q {"keep-rejected":true,"max-length":9}`, `^$`},
+		{`set keep q {"breaker":true}`, `"q", will delete the rejected`},
 		{`set keep q {"drop-dead-letters":false}`, `^$`},
 		{`set keep q {"dead-letter-exchange":"x"}`, `^$`},
 		{`set high q {"max-length":9} --priority 2`, `"q", will have no dead-letter exchange`},

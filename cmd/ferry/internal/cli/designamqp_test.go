@@ -76,7 +76,7 @@ func TestTheCommandsOfADesignCanBePasted(t *testing.T) {
 			if !q.Rules.RefuseWhenFull {
 				got.Overflow = client.OverflowDropOldest
 			}
-			assert.Equal(t, !q.Rules.RefuseWhenFull, q.Rules.DropDeadLetters, queue)
+			assert.True(t, q.Rules.KeepRejected && q.Rules.DropDeadLetters, queue)
 		}
 		assert.Equal(t, want.Settings, got, queue)
 	}

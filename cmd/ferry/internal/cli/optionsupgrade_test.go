@@ -29,7 +29,7 @@ func eraseNothingThatIsNew(t *testing.T, program string) {
 		return string(out)
 	}
 	const options = " --unique-replace --dlq-ttl 7d --min-age 1h --wait-for-retry"
-	r.ok("queue create jobs --max-ready 9 --dead-letter-to failed"+options, "topic create events", "topic subscribe events audit"+options)
+	r.ok("queue create jobs --max-ready 9 --keep-rejected --dead-letter-to failed"+options, "topic create events", "topic subscribe events audit"+options)
 	for queue, create := range map[string]string{"jobs": "queue create jobs", "audit": "topic subscribe events audit"} {
 		_, err := r.admin.Schedules().Create(r.step(), client.Schedule{Target: queue, Name: "daily", Every: 24 * time.Hour})
 		require.NoError(t, err)

@@ -44,7 +44,8 @@ func policyGroup(a *app) *cobra.Command {
 			}
 			a.sayAll("Warning", declaration.TimeoutWarnings(ctx, conn, func(o access.Policy) bool { return o.Vhost == p.Vhost }))
 			skipped, _ := declaration.Skipped(ctx, conn, vhost.Name(p.Vhost)) // the change is made, and `ferry queue show` warns too
-			a.sayAll("Warning", skipped)
+			unbounded, _ := declaration.Unbounded(ctx, conn, vhost.Name(p.Vhost))
+			a.sayAll("Warning", slices.Concat(skipped, unbounded))
 			return a.done("policy", p.Name, done)
 		})
 	}
