@@ -155,7 +155,7 @@ func rollingUpgrade(t *testing.T, version int) {
 	all := u.cluster.Nodes()
 	for i, n := range all {
 		if u.breakers != nil && i == len(all)-1 {
-			u.breakers.failUntilOpen() // it is half open by now, and must be open when the version rises
+			u.breakers.failUntilOpen() // old and new nodes must agree on its failed probes
 		}
 		u.replace(n, thisBuild)
 	}

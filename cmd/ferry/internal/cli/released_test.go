@@ -150,6 +150,10 @@ func (r *recording) requireContents() {
 		r.requireHashing()
 		r.requireProtection()
 	}
+	if hasVersion6(r.commit) {
+		r.requireKeptLettersAndRoutes()
+		r.requireTimeoutsAndDeduplication()
+	}
 	if r.hasShards() {
 		r.ok("user", "add", "anonymous", "--admin") // for the doors
 		r.requireShardsAndJobs()
@@ -240,6 +244,67 @@ func (r *recording) requireProtection() {
 	requireJobs(held)
 }
 
+// requireKeptLettersAndRoutes checks that a stored policy with "drop-dead-letters":false keeps old and new letters,
+// both of overflow and without a route. Then a letter takes the three routes of a removed user.
+func (r *recording) requireKeptLettersAndRoutes() {
+	reject := func(queue, body string) {
+		r.ok("publish", queue, body)
+		r.ok("consume", queue, "--count", "1", "--idle", patience, "--reject", "bad")
+	}
+	reject("vhost.safe.bounded", "third") // it pushes the second one out
+	r.requireMessages("vhost.safe.bounded.dlq", "first\nsecond\nthird\n")
+
+	reject("vhost.safe.unrouted", "second")
+	reject("vhost.safe.kept-from", "routed")
+	r.requireMessages("vhost.safe.kept-to", "routed\n")
+	r.ok("exchange", "bind", "vhost.safe.nowhere", "vhost.safe.kept-to")
+	letters := r.ok("consume", "vhost.safe.kept-to", "--count", "2", "--idle", patience)
+	require.ElementsMatch(r.t, []string{"first", "second"}, strings.Fields(letters))
+}
+
+// requireTimeoutsAndDeduplication tries the queues that have these from a policy or an argument, and new queues
+// under the stored policies.
+func (r *recording) requireTimeoutsAndDeduplication() {
+	t := r.t
+	r.ok("user", "grant", "clerk", "--publish", "vhost.safe.>", "--consume", "vhost.safe.>", "--manage", "vhost.safe.>")
+	conn, err := amqp.Dial("amqp://svc.clerk:" + recordedPassword + "@" + r.amqp + "/safe")
+	require.NoError(t, err)
+	defer conn.Close()
+	ch := amqptest.Channel(t, conn)
+	require.NoError(t, ch.Confirm(false))
+	confirms := ch.NotifyPublish(make(chan amqp.Confirmation, 1))
+	publish := func(queue, id, body string) {
+		headers := amqp.Table{"x-deduplication-header": id}
+		require.NoError(t, ch.Publish("", queue, false, false, amqp.Publishing{Headers: headers, Body: []byte(body)}))
+		require.True(t, amqptest.Receive(t, confirms).Ack, queue)
+	}
+	for _, queue := range []string{"timed-new", "payments-new", "renders-new"} {
+		_, err = ch.QueueDeclare(queue, true, false, false, false, nil)
+		require.NoError(t, err)
+		publish(queue, "one", "first")
+	}
+	var closes []chan *amqp.Error
+	for _, queue := range []string{"timed", "timed-new", "own-timeout"} {
+		hung := amqptest.Channel(t, conn)
+		closes = append(closes, hung.NotifyClose(make(chan *amqp.Error, 1)))
+		_, err = hung.Consume(queue, "", false, false, false, false, nil)
+		require.NoError(t, err)
+	}
+	for _, queue := range []string{"payments", "payments-new", "renders", "renders-new", "own-unique"} {
+		if queue != "payments" { // its recorded ID leaves the window after a week
+			publish(queue, "one", "first")
+		}
+		publish(queue, "two", "second")
+		publish(queue, "two", "second")
+		publish(queue, "three", "third")
+		bodies := r.ok("consume", "vhost.safe."+queue, "--count", "3", "--idle", patience)
+		require.ElementsMatch(t, []string{"first", "second", "third"}, strings.Fields(bodies), queue)
+	}
+	for _, closed := range closes {
+		amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.PreconditionFailed, "timed out")
+	}
+}
+
 func (r *recording) requireShardsAndJobs() {
 	bills := "bill 1\nbill 2\nbill 3\n"
 	if !r.restored {
@@ -321,7 +386,7 @@ func (r *recording) post(path string, header http.Header, body string) string {
 // machine version was raised, and for a cluster that is recovered from the directory.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
@@ -373,7 +438,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -384,11 +449,13 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 	ofVersion3 := []string{"a=backlog,rebuilds,reports,mail.fifo,failed.fifo", "b=orders,bills,audit,stopped,full", "c=billing.in", "d=clicks",
 		"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")}
 	ofVersion4 := append([]string{"f=vhost.store.>,large,imports,parked"}, ofVersion3...)
+	ofVersion5 := append([]string{"g=vhost.safe.>,app-in", "h=parts,parts-by-header,part-1,part-2"}, ofVersion4...)
 	for commit, shards := range map[string][]string{
 		"80cf660b": {"a=backlog,full", "b=orders,bills,audit,stopped"},
 		"3b8d04a4": ofVersion3,
 		"0ea65b3a": ofVersion4,
-		"0064380b": append([]string{"g=vhost.safe.>,app-in", "h=parts,parts-by-header,part-1,part-2"}, ofVersion4...),
+		"0064380b": ofVersion5,
+		"d99f8c0c": ofVersion5,
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")

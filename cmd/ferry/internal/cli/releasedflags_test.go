@@ -15,13 +15,18 @@ import (
 func released(commit, name string) string { return filepath.Join("testdata", "released", commit, name) }
 
 // releasesWithFlags are the releases whose command line is recorded.
-var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b"}
+var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c"}
 
 // hasLargeMessages reports whether a release is 0.4.0 or later. Since then the default of --message-max
-// follows the memory limit. After 0.5.0, that of --trace-events does too. They are the only changed
-// defaults, and never lower than they were.
+// follows the memory limit.
 func hasLargeMessages(commit string) bool {
 	return !slices.Contains([]string{"a5fe9ad", "80cf660b", "3b8d04a4"}, commit)
+}
+
+// hasVersion6 reports whether a release is 0.6.0 or later. Since then the default of --trace-events follows
+// the memory limit too. These two are the only changed defaults, and never lower than they were.
+func hasVersion6(commit string) bool {
+	return hasLargeMessages(commit) && commit != "0ea65b3a" && commit != "0064380b"
 }
 
 // missingLines returns the lines of a file of a release that are not among the present ones.
@@ -39,7 +44,9 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 	for _, commit := range releasesWithFlags {
 		present := describeCommands()
 		for i := range present {
-			present[i] = strings.Replace(present[i], `--trace-events int default=""`, `--trace-events int default="100000"`, 1)
+			if !hasVersion6(commit) {
+				present[i] = strings.Replace(present[i], `--trace-events int default=""`, `--trace-events int default="100000"`, 1)
+			}
 			if !hasLargeMessages(commit) {
 				present[i] = strings.Replace(present[i], `--message-max size default=""`, `--message-max size default="1MiB"`, 1)
 			}
@@ -52,7 +59,10 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 // a release has printed.
 func TestReleasedSettingsStay(t *testing.T) {
 	for _, commit := range releasesWithFlags {
-		given := []string{"--node", "n1", "--memory-limit", "1GiB", "--trace-events", "100000"} // their defaults depend on the machine
+		given := []string{"--node", "n1", "--memory-limit", "1GiB"} // their defaults depend on the machine
+		if !hasVersion6(commit) {
+			given = append(given, "--trace-events", "100000")
+		}
 		if !hasLargeMessages(commit) {
 			given = append(given, "--message-max", "1MiB")
 		}
