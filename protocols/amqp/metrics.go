@@ -22,7 +22,7 @@ func newMetrics(ss *sockets, node Node) *metrics {
 	}
 	m := &metrics{
 		channels: prometheus.NewGauge(opts("channels", "Open channels on --amqp.")),
-		blocked:  prometheus.NewGauge(opts("blocked_connections", "Connections on --amqp whose publishes wait for an alarm, a rate or memory.")),
+		blocked:  prometheus.NewGauge(opts("blocked_connections", "Connections on --amqp whose publishes wait for a held queue, an alarm, a rate or memory.")),
 		stalled:  prometheus.NewGauge(opts("stalled_connections", "Connections on --amqp that are not read, because their client does not read.")),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ferry_amqp_errors_total", Help: "Channels and connections that the node has closed on --amqp, by reply code.",
