@@ -103,7 +103,7 @@ func WithMaxInFlight(messages, bytes int) Option {
 
 // WithRetryBusy makes PublishAsync wait for a busy queue like Publish: the client publishes a
 // refused message again, before any later one. Waiting messages stay in the window
-// (WithMaxInFlight), so one full queue can block the publishes to all others.
+// (WithMaxInFlight), so one full or held queue can block the publishes to all others.
 //
 // When a queue has taken no message for the request timeout, those that have waited so long get
 // an error that Is ErrBusy. Later ones are tried only once, until the queue takes one.
@@ -111,7 +111,7 @@ func WithRetryBusy() Option { return func(o *options) { o.retryBusy = true } }
 
 // WithoutRetryBusy is for a Conn that serves many independent callers, such as those of a gateway.
 // Publish, PublishBatch and Tx.Commit then return an error that Is ErrBusy at once if a queue is
-// full, or a rate or an alarm refuses them. They still repeat after ErrEntryFull and ErrMakingRoom.
+// full or held, or a rate or an alarm refuses them. They still repeat after ErrEntryFull and ErrMakingRoom.
 // Each message of a batch has its own result, so one may be stored behind a refused one. Dial
 // returns ErrLimit at once if the user or the node has too many connections.
 func WithoutRetryBusy() Option { return func(o *options) { o.repeats = api.StopBrief } }
