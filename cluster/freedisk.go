@@ -163,6 +163,9 @@ func (s *Space) watchOthers() {
 		if changed&^budget.Disk != 0 {
 			s.g.log.Warn("alarm of a shard on other nodes", "on", v.shortage&^budget.Disk != 0, "alarms", v.alarms)
 		}
+		if len(others) > 0 && s.share.Sizes().Slack.Tight {
+			v.wait = diskPollMin // the log stays until the followers say that they have it
+		}
 		again.Reset(v.wait)
 	}
 }
@@ -199,6 +202,8 @@ type diskVerdict struct {
 	stalled []string        // the nodes that are paused, or have no free space and do not keep up
 	skipTo  uint64          // an entry that a paused follower must get in a snapshot instead of the log, or 0
 
+	neededFrom uint64 // the first entry that a follower lacks although it keeps up, or 0
+
 	freeDisks map[string]int64  // of the voters, by node
 	alarms    map[string]string // by node
 }
@@ -219,6 +224,8 @@ func checkFreeDisks(others []raft.Server, replies map[string]FreeDiskReply, due 
 		keepsUp := r.NextIndex == 0 || r.NextIndex > due
 		if r.Paused || (r.BeforeAlarm == 0 && !keepsUp) {
 			v.stalled = append(v.stalled, node)
+		} else if r.NextIndex > due {
+			v.neededFrom = min(cmp.Or(v.neededFrom, r.NextIndex), r.NextIndex)
 		}
 		if server.Suffrage != raft.Voter {
 			continue

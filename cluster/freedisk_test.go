@@ -61,6 +61,7 @@ func TestLogIsTrimmedDuringTheAlarmAndWhenQuiet(t *testing.T) {
 		time.Sleep(3 * trimLook)
 		require.EqualValues(t, trailingEntriesMin, logLength(t, l))
 		disks.alarm[l.name].Store(false)
+		time.Sleep(trimLook) // the disk is measured again
 
 		disks.logBytes.Store(trimLogBytes + 1)
 		b.publish(1500)
@@ -89,7 +90,7 @@ func TestLongTrailingLogStaysWithoutTraffic(t *testing.T) {
 		require.Greater(t, logLength(t, l), uint64(150))
 		disks.alarm[l.name].Store(true)
 		time.Sleep(3 * trimLook)
-		require.EqualValues(t, trailingEntriesMin, logLength(t, l))
+		require.EqualValues(t, 1, logLength(t, l), "even its last entries are too large for the disk")
 	})
 }
 

@@ -40,7 +40,7 @@ func (x *indexed) must(err error) {
 
 func (x *indexed) saveBodies() {
 	var err error
-	x.segments, err = x.s.Bodies().View().Save(&x.files, body.SegmentMax, func(g *body.Segment, from, until uint64) error {
+	x.segments, err = x.s.Bodies().View().Save(&x.files, body.SegmentMax, body.SegmentMax, func(g *body.Segment, from, until uint64) error {
 		err := x.s.Bodies().Adopt(g, from, until)
 		for x.s.Bodies().Move(1000) {
 		}

@@ -355,7 +355,7 @@ func openWAL(o Options, p Failures) (backend, error) {
 		log.WAL, err = wal.Open(dir,
 			wal.WithCodec(log.codec),
 			wal.WithMetaStore(meta),
-			wal.WithSegmentFiler(codecFiler{walFiler{segments}}),
+			wal.WithSegmentFiler(codecFiler{walFiler{segments, func() int64 { return min(int64(o.SegmentBytes), o.Slack()) }}}),
 			wal.WithSegmentSize(o.SegmentBytes),
 			wal.WithLogger(hclogger.New(o.Logger, "wal")))
 		return err

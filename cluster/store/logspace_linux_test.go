@@ -91,3 +91,25 @@ func TestLongLogNeedsFewOpenFiles(t *testing.T) {
 	require.NoError(t, s.Log().DeleteRange(4, last))
 	fill(t, s, 4, 5)
 }
+
+// The first segment is from a time with more space, as after an upgrade.
+func TestSegmentsFollowTheSlack(t *testing.T) {
+	o := options(t.TempDir(), LogStoreWAL)
+	o.SegmentBytes = 4 << 20
+	s := open(t, o)
+	for i := range uint64(20) {
+		if i%5 == 4 {
+			require.NoError(t, s.Close())
+			o.Slack = func() int64 { return segmentBytesMin }
+			s = open(t, o)
+		}
+		require.NoError(t, s.Log().StoreLog(largeEntry(i+1)))
+	}
+	for i := range uint64(20) {
+		var entry raft.Log
+		require.NoError(t, s.Log().GetLog(i+1, &entry))
+		require.Equal(t, largeEntry(i+1).Data, entry.Data)
+	}
+	require.NoError(t, s.Log().DeleteRange(1, 19))
+	require.Less(t, s.LogBytes(), int64(512<<10))
+}

@@ -218,7 +218,7 @@ func openWALForReading(dir string) (backend, error) {
 	files := new(readFS)
 	log, err := wal.Open(dir,
 		wal.WithMetaStore(new(readMeta)),
-		wal.WithSegmentFiler(walFiler{segment.NewFiler(dir, files)}),
+		wal.WithSegmentFiler(walFiler{segment.NewFiler(dir, files), func() int64 { return DefaultSegmentBytes }}),
 		wal.WithLogger(hclog.NewNullLogger()))
 	if err != nil {
 		err = errors.Join(err, closeAll(files.open))

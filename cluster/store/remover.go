@@ -12,10 +12,11 @@ import (
 // Freeing 64 MiB occupies a disk for up to 30 ms, and the log cannot be written meanwhile.
 //
 // The system frees a removed file only when it is closed, or when the process ends. So remove opens the
-// file before it unlinks it, and a goroutine closes it later. The zero value is ready for use.
+// file before it unlinks it, and a goroutine closes it later.
 type remover struct {
 	filesMax int            // 0: DefaultRemovedMax
 	sharing  sharing        // divides filesMax among the stores of a node
+	slack    func() int64   // see Options.Slack
 	running  sync.WaitGroup // the goroutine that runs free
 
 	mu      sync.Mutex
@@ -51,7 +52,8 @@ func (r *remover) remove(path string, unlink func() error) error {
 func (r *remover) add(f *os.File) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closing || len(r.files) >= r.sharing.part(cmp.Or(r.filesMax, DefaultRemovedMax)) {
+	fits := int64(len(r.files)+1)*DefaultSegmentBytes <= r.slack() // hardly any file is larger
+	if r.closing || !fits || len(r.files) >= r.sharing.part(cmp.Or(r.filesMax, DefaultRemovedMax)) {
 		return false
 	}
 	r.files = append(r.files, f)

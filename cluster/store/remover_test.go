@@ -10,7 +10,7 @@ import (
 )
 
 func TestRemovedFilesLoseTheirNamesAtOnceAndAreClosed(t *testing.T) {
-	var r remover
+	r := Options{}.withDefaults().remover
 	var open []*os.File
 	dir := t.TempDir()
 	for i := range 3 * DefaultRemovedMax {
@@ -28,4 +28,12 @@ func TestRemovedFilesLoseTheirNamesAtOnceAndAreClosed(t *testing.T) {
 	for _, f := range open {
 		require.ErrorIs(t, f.Close(), os.ErrClosed)
 	}
+}
+
+func TestRemovedFilesAreFreedAtOnceWithoutSlack(t *testing.T) {
+	r := remover{slack: func() int64 { return 1 << 20 }}
+	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	require.NoError(t, err)
+	require.False(t, r.add(f))
+	require.NoError(t, f.Close())
 }

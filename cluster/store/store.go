@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"sync"
 	"syscall"
 	"time"
@@ -334,6 +335,11 @@ type Options struct {
 	// advance (default 64 MiB).
 	SegmentBytes int
 
+	// Slack returns the bytes that the disk can spare now. A new segment is no larger, because it cannot be
+	// deleted before it is full. Removed files wait to be freed only if they fit. It must return at once.
+	// Default: no limit.
+	Slack func() int64
+
 	// SnapshotsRetained is the number of snapshots to keep (default 2).
 	SnapshotsRetained int
 
@@ -362,11 +368,14 @@ func (o Options) withDefaults() Options {
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) {}
 	}
+	if o.Slack == nil {
+		o.Slack = func() int64 { return math.MaxInt64 }
+	}
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, DefaultSegmentBytes)
 	o.SnapshotsRetained = cmp.Or(o.SnapshotsRetained, defaultSnapshotsRetained)
 	o.hooks = o.hooks.withDefaults()
-	o.remover = &remover{filesMax: o.RemovedMax, sharing: o.Sharing}
+	o.remover = &remover{filesMax: o.RemovedMax, sharing: o.Sharing, slack: o.Slack}
 	o.openBodies = newOpenBodies(o.remover)
 	o.openBodies.sharing = o.Sharing
 	if o.LogStore == LogStoreMemory {

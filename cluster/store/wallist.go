@@ -158,8 +158,23 @@ func (l *walList) Close() error {
 // background, a full segment stays unsealed in the list. It opens, but refuses every
 // append. walMeta.Load completes the rotation.
 
-// walFiler opens the segments of raft-wal.
-type walFiler struct{ types.SegmentFiler }
+// walFiler opens the segments of raft-wal. It also lets their size follow the free space.
+type walFiler struct {
+	types.SegmentFiler
+	segmentBytes func() int64
+}
+
+// Create implements types.SegmentFiler.
+func (f walFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
+	info.SizeLimit = uint32(f.segmentBytes())
+	return f.SegmentFiler.Create(info)
+}
+
+// RecoverTail implements types.SegmentFiler. A tail that is too large by now ends with its next entry.
+func (f walFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
+	info.SizeLimit = min(info.SizeLimit, uint32(f.segmentBytes()))
+	return f.SegmentFiler.RecoverTail(info)
+}
 
 // Open implements types.SegmentFiler.
 func (f walFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) {

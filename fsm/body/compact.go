@@ -25,15 +25,15 @@ type Range struct {
 const mergeMax = 32 << 20
 
 // Unstored returns the range of entries whose bodies should go to the next new segment. It has the
-// bodies in memory after the index after, up to SegmentMax bytes. It returns false if there are none.
+// bodies in memory after the index after, up to fileMax bytes. It returns false if there are none.
 //
 // If after is 0, the range also takes in the last segments, each as long as it is not larger than all
 // that the range has so far. Together these have at most diskSpace bytes, or smallBytes if that is more.
 // For example, 3 MiB in memory take in a last file of 2 MiB, and then one of 4 MiB, but not one of 10 MiB before it.
-func (v *View) Unstored(after, diskSpace uint64) (from, until uint64, ok bool) {
+func (v *View) Unstored(after, diskSpace, fileMax uint64) (from, until uint64, ok bool) {
 	var sum uint64
 	v.blocks.Ascend(after+1, func(index uint64, b *block) bool {
-		if sum > 0 && sum+b.liveBytes > SegmentMax { // the first entry is taken, however large it is
+		if sum > 0 && sum+b.liveBytes > fileMax { // the first entry is taken, however large it is
 			return false
 		}
 		if !ok {
@@ -47,7 +47,7 @@ func (v *View) Unstored(after, diskSpace uint64) (from, until uint64, ok bool) {
 	if !ok || after > 0 {
 		return from, until, ok
 	}
-	limit := min(sum+max(diskSpace, smallBytes), mergeMax)
+	limit := min(sum+max(diskSpace, smallBytes), mergeMax, fileMax)
 	v.segments.Reverse(func(_ uint64, x *stored) bool {
 		// By the first condition, a merge at least doubles the file that a body is in, so a body is written
 		// only a few times. Writing a damaged file again may need other nodes, and must not hold up this one.
@@ -95,8 +95,8 @@ func (v *View) Stored() (bytes uint64) {
 
 // Sparse returns the ranges to write again if the intact files have more than allowed bytes of waste.
 // The files with the largest share of waste come first. Together the ranges bring the waste down to half
-// of allowed, unless their new files would need more than diskSpace bytes.
-func (v *View) Sparse(allowed, diskSpace uint64) (ranges []Range) {
+// of allowed, unless their new files would need more than diskSpace bytes. Files are merged up to fileMax.
+func (v *View) Sparse(allowed, diskSpace, fileMax uint64) (ranges []Range) {
 	all := v.segments.Values() // an element becomes nil if it is damaged, or already in a range
 	var waste uint64
 	var order []int // indexes of the candidates in all
@@ -120,7 +120,7 @@ func (v *View) Sparse(allowed, diskSpace uint64) (ranges []Range) {
 			break
 		}
 		if all[i] != nil && all[i].kept() <= diskSpace {
-			r, freed := takeWithNeighbours(all, i, diskSpace)
+			r, freed := takeWithNeighbours(all, i, min(diskSpace, mergeMax, fileMax))
 			ranges, waste, diskSpace = append(ranges, r), waste-freed, diskSpace-r.Bytes
 		}
 	}
@@ -128,20 +128,23 @@ func (v *View) Sparse(allowed, diskSpace uint64) (ranges []Range) {
 }
 
 const (
-	wasteShareMin = 10      // a file is written again only if at least 1/wasteShareMin of it is waste
-	smallBytes    = 1 << 20 // a file with fewer live bytes is merged with a neighbour that is written again
+	// A file is written again only if at least 1/wasteShareMin of it is waste. The waste that stays for good must
+	// be less than the room that a full disk keeps for workers.
+	wasteShareMin = 64
+
+	smallBytes = 1 << 20 // a file with fewer live bytes is merged with a neighbour that is written again
 )
 
 // takeWithNeighbours returns a range with the segment all[at], and with its neighbours on both sides as
 // long as they are small or mostly waste. It sets these segments to nil in all, and returns their waste
 // as freed.
-func takeWithNeighbours(all []*stored, at int, diskSpace uint64) (r Range, freed uint64) {
+func takeWithNeighbours(all []*stored, at int, limit uint64) (r Range, freed uint64) {
 	r = Range{From: all[at].first, Until: all[at].last, Bytes: all[at].kept()}
 	freed, all[at] = all[at].waste(), nil
 	for _, step := range []int{-1, 1} { // to the left, then to the right
 		for i := at + step; i >= 0 && i < len(all) && all[i] != nil; i += step {
 			x := all[i]
-			if x.kept() > max(smallBytes, x.waste()) || r.Bytes+x.kept() > min(diskSpace, mergeMax) {
+			if x.kept() > max(smallBytes, x.waste()) || r.Bytes+x.kept() > limit {
 				break
 			}
 			r = Range{From: min(r.From, x.first), Until: max(r.Until, x.last), Bytes: r.Bytes + x.kept()}

@@ -164,7 +164,7 @@ func (b *bodies) restore() {
 // saved writes all bodies to files, and returns them.
 func (b *bodies) saved() *View {
 	v := b.store.View()
-	segments, err := v.Save(&b.files, SegmentMax, func(g *Segment, from, until uint64) error {
+	segments, err := v.Save(&b.files, SegmentMax, SegmentMax, func(g *Segment, from, until uint64) error {
 		err := b.store.Adopt(g, from, until)
 		for b.store.Move(10) {
 		}
@@ -207,7 +207,7 @@ func TestSegmentsAgainstMap(t *testing.T) {
 			for id, m := range b.model {
 				pinned[id] = m.data
 			}
-			if from, until, ok := v.Unstored(0, SegmentMax); ok {
+			if from, until, ok := v.Unstored(0, SegmentMax, SegmentMax); ok {
 				b.save(v, from, until)
 			}
 			n := 0

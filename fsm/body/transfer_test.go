@@ -265,7 +265,7 @@ func TestSparseFilesShrink(t *testing.T) {
 		room := uint64(20_000)
 		for {
 			before, v := size(), b.store.View()
-			ranges := v.Sparse(v.Stored()/5, room)
+			ranges := v.Sparse(v.Stored()/5, room, SegmentMax)
 			if len(ranges) == 0 {
 				break
 			}

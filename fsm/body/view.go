@@ -146,12 +146,12 @@ func (v *View) Saved(segments []*Segment) *View {
 
 // Save writes the bodies that are in memory to segments, and calls adopt for each of them. It returns
 // the segments that have all bodies of the view. diskSpace limits how much of the small existing
-// segments is merged into the first new one, see Unstored.
-func (v *View) Save(files Files, diskSpace uint64, adopt func(g *Segment, from, until uint64) error) (all []*Segment, err error) {
+// segments is merged into the first new one, and fileMax the size of each, see Unstored.
+func (v *View) Save(files Files, diskSpace, fileMax uint64, adopt func(g *Segment, from, until uint64) error) (all []*Segment, err error) {
 	all = v.Segments()
 	// Each round writes one segment, with the next range of entries behind after.
 	for after := uint64(0); ; {
-		from, until, ok := v.Unstored(after, diskSpace)
+		from, until, ok := v.Unstored(after, diskSpace, fileMax)
 		if !ok {
 			return all, nil
 		}

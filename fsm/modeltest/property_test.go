@@ -316,7 +316,7 @@ func (h *history) restored(t *rapid.T, s fsm.State) fsm.State {
 }
 
 func (h *history) copied(t *rapid.T, s fsm.State) fsm.State {
-	segments, err := s.Bodies().View().Save(&h.files, body.SegmentMax, func(g *body.Segment, from, until uint64) error {
+	segments, err := s.Bodies().View().Save(&h.files, body.SegmentMax, body.SegmentMax, func(g *body.Segment, from, until uint64) error {
 		err := s.Bodies().Adopt(g, from, until)
 		for s.Bodies().Move(10) {
 		}

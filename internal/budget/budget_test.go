@@ -19,6 +19,12 @@ func join(b *Budget, inMemory ...bool) (shares []*Share) {
 	return shares
 }
 
+func withoutSlack(s *Share) Sizes {
+	z := s.Sizes()
+	z.Slack = Slack{}
+	return z
+}
+
 // update reports a usage for each share, twice so that each has seen the others, and returns their shortages.
 func update(shares []*Share, usages ...Usage) (short []Shortage) {
 	for range 2 {
@@ -35,7 +41,7 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 	b := New(Options{Memory: 128 * mib})
 	only := join(b, false)
 	require.Equal(t, []Shortage{0}, update(only, Usage{Messages: 1 << 40, Bodies: 1 << 40, Stored: 1 << 40}))
-	require.Equal(t, usual, only[0].Sizes())
+	require.Equal(t, usual, withoutSlack(only[0]))
 	require.EqualValues(t, 5, only[0].FreeDisk(5))
 	require.EqualValues(t, 8*mib, b.Buffer(8*mib, 1))
 	for _, step := range []struct {
@@ -49,19 +55,19 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 func TestSizesFollowTheReplicas(t *testing.T) {
 	b := New(Options{Memory: 1024 * mib})
 	shares := join(b, false, true)
-	require.Equal(t, usual, shares[0].Sizes(), "a memory shard takes nothing from main on a large node")
-	require.Equal(t, Sizes{Bodies: 32 * mib, Snapshot: 32 * mib, Trailing: 16 * mib, LogMax: 128 * mib}, shares[1].Sizes())
+	require.Equal(t, usual, withoutSlack(shares[0]), "a memory shard takes nothing from main on a large node")
+	require.Equal(t, Sizes{Bodies: 32 * mib, Snapshot: 32 * mib, Trailing: 16 * mib, LogMax: 128 * mib}, withoutSlack(shares[1]))
 
 	more := join(b, false, true, false, false, true, true)
-	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 64 * mib, Trailing: 64 * mib}, shares[0].Sizes())
-	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 8 * mib, Trailing: 4 * mib, LogMax: 32 * mib}, shares[1].Sizes())
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 64 * mib, Trailing: 64 * mib}, withoutSlack(shares[0]))
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 8 * mib, Trailing: 4 * mib, LogMax: 32 * mib}, withoutSlack(shares[1]))
 	shares[0].Update(Usage{FreeDisk: 256 * mib})
-	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 16 * mib, Trailing: 16 * mib}, shares[0].Sizes(), "on a disk that fills up")
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 16 * mib, Trailing: 16 * mib}, withoutSlack(shares[0]), "on a disk that fills up")
 
 	for _, s := range append(more, shares[1]) {
 		s.Leave()
 	}
-	require.Equal(t, usual, shares[0].Sizes())
+	require.Equal(t, usual, withoutSlack(shares[0]))
 	require.Nil(t, b.Of(1))
 }
 
@@ -69,8 +75,8 @@ func TestSizesHaveALowerBound(t *testing.T) {
 	b := New(Options{Memory: 64 * mib})
 	join(b, make([]bool, 62)...)
 	shares := join(b, false, true)
-	require.Equal(t, Sizes{Bodies: mib, Snapshot: 8 * mib, Trailing: 8 * mib}, shares[0].Sizes())
-	require.Equal(t, Sizes{Bodies: mib, Snapshot: 2 * mib, Trailing: mib, LogMax: 8 * mib}, shares[1].Sizes())
+	require.Equal(t, Sizes{Bodies: mib, Snapshot: 8 * mib, Trailing: 8 * mib}, withoutSlack(shares[0]))
+	require.Equal(t, Sizes{Bodies: mib, Snapshot: 2 * mib, Trailing: mib, LogMax: 8 * mib}, withoutSlack(shares[1]))
 	require.EqualValues(t, 100, b.Buffer(100, 64))
 }
 
@@ -155,4 +161,28 @@ func TestLargeShardLeavesDiskSpaceToTheOthers(t *testing.T) {
 	}
 	shares = join(New(Options{FillDisk: true}), false, true)
 	require.Equal(t, []Shortage{0, 0}, update(shares, Usage{Stored: 800 * mib}, Usage{}))
+}
+
+func TestSlackLeavesWorkersTheirRoom(t *testing.T) {
+	for _, replicas := range []int64{1, 4} {
+		for capacity := 200 * mib * replicas; capacity < 1<<42; capacity *= 2 {
+			s := join(New(Options{}), make([]bool, replicas)...)[0]
+			s.Update(Usage{FreeDisk: capacity})
+			stored := DiskRoom(s.FreeDisk(capacity), 0).Limit(0)
+			s.Update(Usage{Stored: stored, FreeDisk: capacity - stored})
+			slack, free := s.Sizes().Slack, s.FreeDisk(capacity-stored)
+			require.True(t, slack.Tight)
+			room := DiskRoom(free-replicas*SlackKinds*slack.Bytes-2*slack.BodyFile, stored)
+			require.False(t, room.Holds(stored, Worker), "%d replicas on %d MiB", replicas, capacity/mib)
+		}
+	}
+}
+
+func TestAmpleDiskLimitsNothing(t *testing.T) {
+	s := join(New(Options{}), false)[0]
+	s.Update(Usage{Stored: 8 << 30, FreeDisk: 4 << 30})
+	slack := s.Sizes().Slack
+	require.False(t, slack.Tight)
+	require.Greater(t, slack.Bytes, usual.Snapshot+usual.Trailing)
+	require.Greater(t, slack.BodyFile, int64(40*mib))
 }

@@ -6,7 +6,23 @@ type Sizes struct {
 	Snapshot int64 // how much the log grows before the next snapshot
 	Trailing int64 // how much of the log stays behind a snapshot, for slow followers
 	LogMax   int64 // of a log in memory, at which publishes are refused; 0: the log is on the disk
+	Slack    Slack
 }
+
+// Slack bounds the disk space that a replica uses beside its messages. While a large queue is held, other
+// queues go on, and their log and removed bodies must not use up the room that is kept for workers.
+type Slack struct {
+	// Bytes is allowed for each of SlackKinds: the log since the last snapshot, the newest file of the log,
+	// removed bodies in files, and files that only snapshots need.
+	Bytes int64
+
+	Followers int64 // of older log, which stays while followers need it
+	BodyFile  int64 // size of a file with bodies whose copy fits in the room of workers
+	Tight     bool  // queues are held, or may be soon
+}
+
+// SlackKinds is the number of uses that get Slack.Bytes each.
+const SlackKinds = 4
 
 const (
 	// A node has room for the full buffers of one replica in each memoryPerReplica of its memory limit.
@@ -25,6 +41,13 @@ const (
 	// one part in freeDiskPart of what is left, both before and behind their snapshots.
 	freeDiskPart = 4
 	diskLogMin   = 8 << 20
+
+	// The kinds of slack share the room in which no queue is held. When that is gone, each has one part in
+	// slackPart of what is left.
+	slackPart = 32
+	slackMin  = 1 << 20
+
+	bodyFilePart = 8 // of the reserve
 )
 
 // Buffer returns the size of a buffer of which the node has one for each of so many groups. A single one
@@ -43,7 +66,7 @@ func (b *Budget) Buffer(alone int64, groups int) int64 {
 // Buffer is like that of the Budget, for a buffer that each replica has.
 func (s *Share) Buffer(alone int64) int64 { return s.of.Buffer(alone, s.of.Replicas()) }
 
-// Sizes returns the present sizes. They change when replicas join and leave.
+// Sizes returns the present sizes. They change when replicas join and leave, and with the free disk space.
 func (s *Share) Sizes() Sizes { return *s.sizes.Load() }
 
 func (s *Share) resize() {
@@ -54,7 +77,7 @@ func (s *Share) resize() {
 		}
 	}
 	z := s.alone
-	z.Bodies = s.Buffer(z.Bodies)
+	z.Bodies, z.Slack = s.Buffer(z.Bodies), s.slack()
 	switch {
 	case s.inMemory:
 		z.LogMax = memoryLogMax
@@ -68,4 +91,20 @@ func (s *Share) resize() {
 		z.Snapshot, z.Trailing = part(z.Snapshot), part(z.Trailing)
 	}
 	s.sizes.Store(&z)
+}
+
+// slack divides the room of the node's largest shard, because the files of every replica take from it.
+func (s *Share) slack() Slack {
+	free, replicas := s.usage.Load().FreeDisk, int64(max(1, s.of.Replicas()))
+	if replicas > 1 && !s.of.FillDisk {
+		free = max(0, free-s.headroom(free))
+	}
+	room := DiskRoom(free, s.of.stored())
+	heldAt := room.Reserve + room.Used/ownSizePart
+	return Slack{
+		Bytes:     max((free-heldAt)/SlackKinds/replicas, free/slackPart/replicas, slackMin),
+		Followers: max(free/replicas, diskLogMin),
+		BodyFile:  room.Reserve / bodyFilePart,
+		Tight:     free < 2*heldAt,
+	}
 }

@@ -68,7 +68,7 @@ func options(c *Config) []*option {
 		timeout("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
 		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
 		size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
-		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB"),
+		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB; less on a small or nearly full disk"),
 		mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: publishes are refused when message bodies in memory, or messages without their bodies, use half of it, or all live data three quarters; a size, or a percentage of the memory of the cgroup or machine; 0: none"),
 		mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data directory has less free space: 5%, 1GiB, or the smaller of both; 0: never"),
 		size("message-max", &c.MessageMax, "largest message that this node accepts: 1KiB to 16MiB; headers count, but above 1MiB they get 128KiB more (default: 1/64 of --memory-limit, 1MiB to 16MiB)"),

@@ -51,8 +51,8 @@ const keepEvery = 5 * time.Second
 // spares the rewriting of a file that consumers are about to empty. So all files together take at most
 // 1.35 times the live bodies (6/5 times 9/8), plus 2.2 times bodyBytes (once for each kind, and 1/8 of the first).
 //
-// When the bodies have not changed for idleAfter, idleWaste takes the place of a larger bodyBytes. Near
-// the disk alarm, each kind may take only the space that is left before the alarm, but always wasteMin.
+// When the bodies have not changed for idleAfter, idleWaste takes the place of a larger bodyBytes. On a
+// disk that fills up, each kind may take only its slack (budget.Slack), and during the alarm wasteMin.
 const (
 	sparseShare    = 5
 	snapshotsShare = 8
@@ -122,7 +122,7 @@ func (cp *compactor) allowedWaste(live, share int64) int64 {
 	if time.Since(cp.changed) >= idleAfter {
 		least = min(least, idleWaste)
 	}
-	return min(max(least, live/share), max(cp.files.freeDisk().BeforeAlarm, wasteMin))
+	return min(max(least, live/share), cp.slack().Bytes, max(cp.files.freeDisk().BeforeAlarm, wasteMin))
 }
 
 // shrink rewrites sparse files. One call is a round. The next two snapshots free the old files, so on a
@@ -150,6 +150,7 @@ func (cp *compactor) shrink() error {
 // first of these choices that is possible:
 //
 //  1. Rewrite the files that fit in half (1/copiesPart) of this replica's own space before the alarm.
+//     They also stay within twice the slack, or two files, because workers need that space too.
 //  2. Rewrite nothing, if new snapshots would free much space. This wait ends after snapshotsKept
 //     snapshots, because with traffic there is always something that the next snapshot would free.
 //  3. If the alarm is on already, rewrite all files that fit on the disk.
@@ -167,13 +168,14 @@ func (cp *compactor) nextRound(v *body.View) []body.Range {
 	free := cp.files.freeDisk()
 	allowed := uint64(cp.allowedWaste(int64(v.Stored()), sparseShare))
 	// fitIn returns the sparse ranges whose new files fit in so many bytes together.
-	fitIn := func(bytes int64) []body.Range { return v.Sparse(allowed, uint64(bytes)) }
+	fitIn := func(bytes int64) []body.Range { return v.Sparse(allowed, uint64(bytes), cp.fileMax()) }
 
 	fitOnDisk := fitIn(free.BeforeFull - free.BeforeFull/snapshotReserve)
 	if len(fitOnDisk) == 0 { // the waste is allowed, or no sparse file fits
 		return nil
 	}
-	if ranges := fitIn(free.BeforeAlarm / copiesPart); len(ranges) > 0 { // choice 1
+	spare := 2 * max(cp.slack().Bytes, int64(cp.fileMax()))
+	if ranges := fitIn(min(free.BeforeAlarm/copiesPart, spare)); len(ranges) > 0 { // choice 1
 		return ranges
 	}
 	if cp.taken.Load() < endOfWait && cp.snapshotsWaste() { // choice 2

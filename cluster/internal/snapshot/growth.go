@@ -6,14 +6,16 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // logGrowth decides when the next snapshot is due. Without snapshots the log would fill the disk, and a
 // start would take ever longer. Raft's own trigger counts entries, which may have any size. So logGrowth
 // counts the bytes of the log since the last snapshot, and the time that a start needs to replay them. A
-// snapshot is due in four cases (isDue):
+// snapshot is due in five cases (isDue):
 //
 //   - large: the log has grown by the threshold;
+//   - cramped: it has grown by as much as the disk can spare (budget.Slack);
 //   - slow: replaying it would take too long;
 //   - overdue: a change in a memory shard has waited long enough for the disk (dueWithin);
 //   - required: other code has asked for a snapshot (require).
@@ -28,8 +30,8 @@ type logGrowth struct {
 
 	needsEntry atomic.Bool // raft has refused a snapshot, because it has applied no entry since its start
 
-	threshold func() int64 // returns the bytes of log after which a snapshot is due
-	inMemory  bool         // the log is in memory, so it must not grow to the size of a large snapshot
+	limits   func() budget.Sizes // Snapshot is the threshold
+	inMemory bool                // the log is in memory, so it must not grow to the size of a large snapshot
 
 	mu           sync.Mutex
 	entries      uint64 // entries, bytes and replay count the log since the last snapshot
@@ -51,8 +53,8 @@ type growthMark struct {
 	replay  time.Duration
 }
 
-func newLogGrowth(threshold func() int64, inMemory bool) *logGrowth {
-	return &logGrowth{threshold: threshold, inMemory: inMemory, due: make(chan struct{}, 1)}
+func newLogGrowth(limits func() budget.Sizes, inMemory bool) *logGrowth {
+	return &logGrowth{limits: limits, inMemory: inMemory, due: make(chan struct{}, 1)}
 }
 
 func (g *logGrowth) wake() { chans.Signal(g.due) }
@@ -95,15 +97,20 @@ func (g *logGrowth) add(bytes int, took time.Duration) {
 	}
 }
 
+// snapshotCostMax is how many times larger than the log that it frees a snapshot may be on a nearly full disk.
+const snapshotCostMax = 32
+
 // isDue reports whether a snapshot is due. After a large snapshot it lets the log grow further, because a
 // large backlog would otherwise be written again and again. The caller holds mu.
 func (g *logGrowth) isDue() bool {
-	threshold := g.threshold()
+	limits := g.limits()
+	threshold := limits.Snapshot
 	// A log on the disk must also be as large as the last snapshot, so a snapshot costs no more than the log did.
 	large := g.bytes >= threshold && (g.inMemory || g.bytes >= g.snapshotSize)
+	cramped := g.bytes >= max(limits.Slack.Bytes, g.snapshotSize/snapshotCostMax)
 	allowedSeconds := max(replayMin.Seconds(), float64(threshold)/replayLogBytes, float64(g.snapshotSize)/replaySnapshotBytes)
 	slow := g.replay.Seconds() >= allowedSeconds
-	return g.required || g.overdue || large || slow
+	return g.required || g.overdue || large || cramped || slow
 }
 
 // dueWithin makes a snapshot due after wait, unless one is captured before. A running timer is replaced

@@ -5,10 +5,27 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
+func limits(snapshot, slack int64) func() budget.Sizes {
+	return func() budget.Sizes { return budget.Sizes{Snapshot: snapshot, Slack: budget.Slack{Bytes: slack}} }
+}
+
+func TestSnapshotIsDueSoonerOnANearlyFullDisk(t *testing.T) {
+	for snapshotSize, dueAt := range map[int64]int{0: 1000, 20_000: 1000, 64_000: 2000} {
+		g := newLogGrowth(limits(1<<20, 1000), false)
+		g.setSnapshotSize(snapshotSize)
+		g.add(dueAt-1, 0)
+		require.False(t, g.stillDue())
+		g.add(1, 0)
+		require.True(t, g.stillDue())
+	}
+}
+
 func TestGrowth(t *testing.T) {
-	g := newLogGrowth(func() int64 { return 1000 }, false)
+	g := newLogGrowth(limits(1000, 1<<40), false)
 	g.add(900, 0)
 	if g.stillDue() {
 		t.Fatal("due too early")
@@ -38,7 +55,7 @@ func TestGrowth(t *testing.T) {
 
 func TestSnapshotIsDueBeforeAStartBecomesSlow(t *testing.T) {
 	const byDefault = 256 << 20
-	g := newLogGrowth(func() int64 { return byDefault }, false)
+	g := newLogGrowth(limits(byDefault, 1<<40), false)
 	entriesUntilDue := func(snapshotSize int64, each time.Duration) (n int) {
 		for g.persisted(g.mark(), snapshotSize); !g.stillDue(); n++ {
 			g.add(300, each)

@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // Raft's own triggers count entries, which may have any size. So the Scheduler decides in its place when a
@@ -21,7 +22,7 @@ import (
 // behind catches up from them, and needs no snapshot. They should have about Sizes.Trailing bytes, but raft
 // keeps a number of entries. So ResizeTrailingLog computes that number from their average size, and
 // cutLarge corrects it for large entries. While a follower gets a snapshot, more of the log stays
-// (sentSnapshots).
+// (sentSnapshots). On a nearly full disk, only the entries that followers need stay (cutToSlack).
 
 const (
 	snapshotsKept = 2           // snapshots that a store keeps by default
@@ -63,6 +64,9 @@ type SchedulerOptions struct {
 	// SkipTo returns an entry that a follower must get as part of a snapshot, because its disk is too full
 	// for the log from there on, or 0.
 	SkipTo func() uint64
+
+	// NeededFrom returns the first entry that one of this leader's followers lacks although it keeps up, or 0.
+	NeededFrom func() uint64
 }
 
 // Scheduler takes the snapshots of a replica when they are due, and looks after its files in
@@ -112,7 +116,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 // repeats both after an error.
 //
 // A file stays as long as a snapshot names it. So if old snapshots hold much space, compact takes new ones
-// that push them out of the store: up to snapshotsKept after a tick, and one after an error.
+// that push them out of the store: up to snapshotsKept after a tick or on a nearly full disk, and one after
+// an error.
 func (s *Scheduler) compact(ctx context.Context) {
 	growth := s.store.growth
 	tick := time.NewTicker(keepEvery)
@@ -123,11 +128,14 @@ func (s *Scheduler) compact(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-growth.due:
+			if s.store.writer.slack().Tight {
+				extraSnapshots = snapshotsKept
+			}
 		case <-tick.C:
 			extraSnapshots = snapshotsKept
 		}
 		// Repeat until a round has no error and asks for no further snapshot, or the state machine has stopped.
-		for s.store.opts.State.Err() == nil {
+		for ctx.Err() == nil && s.store.opts.State.Err() == nil {
 			var err error
 			if growth.stillDue() {
 				s.ResizeTrailingLog()
@@ -187,7 +195,43 @@ func (s *Scheduler) Take() error {
 	if err != nil || s.store.bound != nil { // a log in memory is cut by memoryBound
 		return err
 	}
-	return s.cutLarge()
+	return errors.Join(s.cutLarge(), s.cutToSlack())
+}
+
+// cutToSlack deletes the trailing log if the disk cannot spare its space. The entries that followers need
+// stay, up to Slack.Followers: a snapshot for a slow follower is better than an alarm for all publishers.
+// The caller holds mu.
+func (s *Scheduler) cutToSlack() error {
+	store, slack := s.store, s.store.writer.slack()
+	if s.opts.LogBytes == nil || store.inMemory || s.opts.LogBytes() <= budget.SlackKinds*slack.Bytes {
+		return nil
+	}
+	saved := min(store.guard.newest.Load().index, store.opts.State.Applied())
+	until := s.spareFollowers(saved)
+	if from, sending := store.sent.oldest(time.Now().Add(sentGrace - sentGraceTight)); sending {
+		until = min(until, from-min(from, 1))
+	}
+	if err := s.cutLog(until); err != nil {
+		return err
+	}
+	if logged, _ := store.growth.sizes(); until == saved || s.opts.LogBytes()-logged <= slack.Followers {
+		return nil
+	}
+	// The log after the older snapshot stays, for the followers that are only a moment behind.
+	metas, err := store.List()
+	if err != nil || len(metas) < snapshotsKept {
+		return err
+	}
+	return s.cutLog(min(saved, metas[1].Index))
+}
+
+// spareFollowers lowers the index up to which the log is deleted, so that the followers that keep up need no
+// snapshot. Raft also reads the entry before the first one that it sends.
+func (s *Scheduler) spareFollowers(until uint64) uint64 {
+	if from := s.opts.NeededFrom(); from > 0 {
+		return min(until, from-min(from, 2))
+	}
+	return until
 }
 
 // cutLarge keeps the large entries behind the snapshot within Sizes.Trailing. Raft keeps a number of
@@ -283,8 +327,10 @@ type sentTo struct {
 	until time.Time // when the log after it may be deleted; zero: it is being sent
 }
 
-// sentGrace is the time in which a follower gets the log after its snapshot.
-const sentGrace = time.Minute
+const (
+	sentGrace      = time.Minute     // the time in which a follower gets the log after its snapshot
+	sentGraceTight = 5 * time.Second // the same on a nearly full disk
+)
 
 // begin is called when a snapshot is sent. The caller calls finished afterwards.
 func (s *sentSnapshots) begin(to raft.ServerID, index uint64) (finished func()) {
