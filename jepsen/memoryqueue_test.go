@@ -429,9 +429,16 @@ func TestMemoryQueueConfirmsWithoutAnFsync(t *testing.T) {
 }
 
 // fillUntil publishes batches until a shard has an alarm, and returns the refusal of the next message.
+// Once the queue is held, each batch goes to a new queue like it, because only the alarm refuses an empty one.
 func (s *stage) fillUntil(queue, alarm string, batch func() []client.Message) error {
 	conn := s.dial(s.cluster.URL(0))
-	for {
+	info, err := conn.Queue(s.ctx, queue)
+	require.NoError(s.t, err)
+	for i, held := 0, false; ; i++ {
+		if held {
+			queue = "small-" + strconv.Itoa(i)
+			require.NoError(s.t, conn.CreateQueue(s.ctx, queue, client.QueueSettings{Durability: info.Settings.Durability}))
+		}
 		ctx, cancel := context.WithTimeout(s.ctx, 3*time.Second)
 		results, err := conn.PublishBatch(ctx, queue, batch())
 		cancel()
@@ -443,6 +450,7 @@ func (s *stage) fillUntil(queue, alarm string, batch func() []client.Message) er
 			continue
 		}
 		require.True(s.t, refusal(err), "%v", err)
+		held = held || errors.Is(err, client.ErrDisk) || errors.Is(err, client.ErrMemory)
 		if why, _ := conn.Explain(s.ctx, queue); errors.Is(err, client.ErrBusy) &&
 			slices.ContainsFunc(why.Reasons, func(r client.Reasoned) bool { return r.Kind == alarm }) {
 			return err

@@ -124,11 +124,11 @@ func (s *smallCluster) publish(queue string, count int) (confirmed int64, failed
 	return confirmed, failed
 }
 
-// publishUntilAlarm returns the number of stored messages. On a busy machine, some are stored but not
-// confirmed in time.
+// publishUntilAlarm returns the number of messages in the queue q. On a busy machine, some are stored but not
+// confirmed in time. When q is held, empty queues take the rest of the room: only the alarm refuses those.
 func (s *smallCluster) publishUntilAlarm() int64 {
 	var confirmed int64
-	s.until("the disk alarm", func() bool {
+	s.until("the queue is held", func() bool {
 		for {
 			n, err := s.publish("q", 64)
 			confirmed += n
@@ -137,6 +137,23 @@ func (s *smallCluster) publishUntilAlarm() int64 {
 			}
 		}
 	})
+	var alarm atomic.Bool
+	for round := 0; !alarm.Load(); round++ {
+		require.Less(s, round, 100, "no disk alarm")
+		var publishers sync.WaitGroup
+		for i := range 4 {
+			queue := fmt.Sprint("small-", round, "-", i)
+			require.NoError(s, s.conn.CreateQueue(s.Context(), queue, client.QueueSettings{}))
+			publishers.Go(func() {
+				ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
+				defer cancel()
+				if _, err := s.conn.Publish(ctx, queue, client.Message{Body: make([]byte, 1<<20)}); errors.Is(err, client.ErrDisk) {
+					alarm.Store(true)
+				}
+			})
+		}
+		publishers.Wait()
+	}
 	info, err := s.conn.Queue(s.Context(), "q")
 	require.NoError(s, err)
 	require.GreaterOrEqual(s, int64(info.Ready), confirmed)
