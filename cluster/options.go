@@ -267,8 +267,5 @@ func raftConfig(o GroupOptions) *raft.Config {
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true // no metrics with a server's ID in their names
 	c.Logger = hclogger.New(o.Logger, "raft")
-	if o.Memory { // it takes a snapshot every few seconds, which would flood the log
-		c.Logger = hclogger.NewWithoutSnapshots(o.Logger, "raft")
-	}
 	return c
 }

@@ -120,9 +120,6 @@ type dirSnapshots struct {
 
 func openDirSnapshots(o Options) (*dirSnapshots, error) {
 	library := hclogger.New(o.Logger, "snapshot")
-	if o.LogStore == LogStoreMemory { // a memory shard takes snapshots every few seconds, which would flood the log
-		library = hclogger.NewWithoutSnapshots(o.Logger, "snapshot")
-	}
 	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, o.SnapshotsRetained, library)
 	if err != nil {
 		return nil, err

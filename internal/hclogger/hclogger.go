@@ -18,28 +18,23 @@ import (
 
 // New returns a logger for a library. Its name is in the attribute "library" of each message.
 // A nil to means slog.Default.
-func New(to *slog.Logger, name string) hclog.Logger { return newLogger(to, name, nil) }
-
-// NewWithoutSnapshots is like New, for a replica that takes snapshots every few seconds. What raft says
-// about each of them gets the level debug.
-func NewWithoutSnapshots(to *slog.Logger, name string) hclog.Logger {
-	return newLogger(to, name, []string{"starting snapshot up to", "creating new snapshot", "reaping snapshot", "snapshot complete up to"})
-}
-
-func newLogger(to *slog.Logger, name string, routine []string) hclog.Logger {
+func New(to *slog.Logger, name string) hclog.Logger {
 	if to == nil {
 		to = slog.Default()
 	}
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: name, Level: hclog.Off, Output: io.Discard})
-	l.RegisterSink(&sink{to: to, routine: routine, seen: make(map[string]*repeats)})
+	l.RegisterSink(&sink{to: to, seen: make(map[string]*repeats)})
 	return l
 }
 
+// routine is what raft says about each snapshot. It gets the level debug, because a memory shard or a nearly
+// full disk would flood the log.
+var routine = []string{"starting snapshot up to", "creating new snapshot", "reaping snapshot", "snapshot complete up to", "no logs to truncate"}
+
 // sink receives the messages. hclog calls Accept from one goroutine at a time.
 type sink struct {
-	to      *slog.Logger
-	routine []string            // messages that get the level debug
-	seen    map[string]*repeats // warnings and errors, by text
+	to   *slog.Logger
+	seen map[string]*repeats // warnings and errors, by text
 }
 
 // Accept implements hclog.SinkAdapter.
@@ -48,7 +43,7 @@ func (s *sink) Accept(name string, level hclog.Level, msg string, args ...any) {
 	if msg == "found temporary snapshot" {
 		l = slog.LevelDebug // raft.FileSnapshotStore warns of each snapshot that is being written
 	}
-	if slices.Contains(s.routine, msg) {
+	if slices.Contains(routine, msg) {
 		l = slog.LevelDebug
 	}
 	if msg == "failed to get log" && fmt.Sprintln(args...) == "index 1 error log not found\n" {

@@ -75,15 +75,16 @@ type Scheduler struct {
 	opts  SchedulerOptions
 	store *Store
 
-	mu        chans.Mutex // held while a snapshot is taken, and while files are written or removed
-	compactor *compactor  // nil: there are no files
+	mu        chans.Mutex   // held while a snapshot is taken, and while files are written or removed
+	compactor *compactor    // nil: there are no files
+	tight     chan struct{} // capacity 1: the trimmer's tick while the disk is nearly full
 }
 
 // NewScheduler returns the scheduler for a store whose raft has started. From then on,
 // Store.Unfit reports the files that were damaged at the start.
 func NewScheduler(store *Store, o SchedulerOptions) *Scheduler {
 	option.Default(&o.LargeBeyond, func(int64) uint64 { return 0 })
-	s := &Scheduler{opts: o, store: store, mu: chans.NewMutex()}
+	s := &Scheduler{opts: o, store: store, mu: chans.NewMutex(), tight: make(chan struct{}, 1)}
 	if store.bound != nil {
 		s.keepEntries(math.MaxUint64) // raft must never cut a log in memory: memoryBound does that
 	}
@@ -116,8 +117,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 // repeats both after an error.
 //
 // A file stays as long as a snapshot names it. So if old snapshots hold much space, compact takes new ones
-// that push them out of the store: up to snapshotsKept after a tick or on a nearly full disk, and one after
-// an error.
+// that push them out of the store: up to snapshotsKept after a tick, and one after an error.
 func (s *Scheduler) compact(ctx context.Context) {
 	growth := s.store.growth
 	tick := time.NewTicker(keepEvery)
@@ -128,9 +128,8 @@ func (s *Scheduler) compact(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-growth.due:
-			if s.store.writer.slack().Tight {
-				extraSnapshots = snapshotsKept
-			}
+		case <-s.tight:
+			extraSnapshots = snapshotsKept
 		case <-tick.C:
 			extraSnapshots = snapshotsKept
 		}
