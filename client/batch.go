@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -119,6 +120,17 @@ func (b *batch) recycle() {
 	clear(b.messages) // releases the callbacks
 	*b = batch{records: b.records[:0], messages: b.messages[:0]}
 	batches.Put(b)
+}
+
+// shrink gives up reused buffers that are much larger than their content. A gateway counts only the content, and
+// may have hundreds of batches that wait for days.
+func (b *batch) shrink() {
+	if cap(b.records) > len(b.records)+len(b.records)/4+64 {
+		b.records = slices.Clone(b.records)
+	}
+	if cap(b.messages) > 2*len(b.messages) {
+		b.messages = slices.Clone(b.messages)
+	}
 }
 
 // sharing returns the kind of batch that the message opens. A call with several messages needs its own batch if

@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -146,6 +147,28 @@ func TestACallBehindAHeldMessageWritesNoEntries(t *testing.T) {
 		c.setHook(nil)
 		time.Sleep(time.Minute)
 		require.Equal(t, strings.Fields("held a"), c.bodies())
+	}, WithFixedSession(nil))
+}
+
+func TestHeldMessagesKeepNoLargeBuffers(t *testing.T) {
+	withHold(t, func(t *testing.T, _ *fakeCluster, conn *Conn) {
+		o := conn.main.out
+		eachBatch := func(visit func(*batch)) {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			require.NotEmpty(t, o.runs)
+			for _, r := range o.runs {
+				visit(r.batch)
+			}
+		}
+		for _, m := range subjects("held", "behind") {
+			require.NoError(t, conn.PublishAsync(t.Context(), "t", m, nil))
+			synctest.Wait()
+		}
+		eachBatch(func(b *batch) { b.records = slices.Grow(b.records, batchBytes) }) // as if another Conn had used it
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		eachBatch(func(b *batch) { require.Less(t, cap(b.records), 1000) })
 	}, WithFixedSession(nil))
 }
 

@@ -283,6 +283,11 @@ func (o *outbox) repeat(b *batch) {
 	next.repeated = true            // no new message may join it
 	b.moved = len(next.messages)    // next reports the results of these messages in place of b
 	sq.draining = len(sq.async) > 0 // rule 3
+	if b.result.Code == api.CodeBusy && isNodeRefusal(&b.result) {
+		for _, waiting := range sq.batches {
+			waiting.shrink()
+		}
+	}
 }
 
 // split leaves n messages in a batch that is about to be sent, and returns the others to the
@@ -309,6 +314,13 @@ func (o *outbox) move(b *batch, moves func(i int) bool) *batch {
 	next.deadline, next.repeated = b.deadline, b.repeated
 	locations := make([]location, len(b.messages)) // the batch and index of each message afterwards
 	from, to := 0, 0                               // the bytes of m in b.records
+	all := true
+	for i := range b.messages {
+		all = all && moves(i)
+	}
+	if all { // as at each retry of a blocked publisher, which should copy nothing
+		next.records, b.records = b.records, next.records
+	}
 	for i, m := range b.messages {
 		from, to = to, to+m.size
 		locations[i] = location{b, i}
@@ -319,7 +331,9 @@ func (o *outbox) move(b *batch, moves func(i int) bool) *batch {
 			next.first = b.first + uint64(i)
 		}
 		locations[i] = location{next, len(next.messages)}
-		next.records = append(next.records, b.records[from:to]...)
+		if !all {
+			next.records = append(next.records, b.records[from:to]...)
+		}
 		next.messages = append(next.messages, m)
 		if m.call != nil {
 			m.call.locations[m.index] = locations[i]
