@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -60,10 +61,11 @@ type caller struct {
 	amqp      AMQPClient // zero unless the protocol is AMQP
 }
 
-// AMQPClient is what lists of connections show of an AMQP client, besides what the AMQP server says in Hello.
+// AMQPClient is what operators see of an AMQP client, besides what the AMQP server says in Hello.
 type AMQPClient struct {
-	Name     string     // its connection_name, or ""
-	Channels func() int // counts the open ones
+	Name     string             // its connection_name, or ""
+	Channels func() int         // counts the open ones
+	Limits   func(limit.Report) // reports the use of the limits that the AMQP server enforces
 }
 
 // isSampler reports whether the console uses the connection to read in the background. Such a

@@ -543,8 +543,8 @@ func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 		case q.Kind != transport.QueryExplain:
 			return qs.readVerified(ctx, sh, q)
 		case q.Stale:
-			// A stale explain asks only for this node's part: its own consumers that do not read their deliveries.
-			x := transport.ExplainReply{Queue: q.Name, Reasons: slowConnections(ctx, sh, q.Name)}
+			// A stale explain asks only for this node's part: its own consumers that read too slowly or hold too much.
+			x := transport.ExplainReply{Queue: q.Name, Reasons: clientReasons(ctx, sh, q.Name)}
 			return transport.QueryReply{Stale: true, Body: x.AppendTo(nil)}, nil
 		}
 		return qs.explainAsLeader(ctx, sh, q)

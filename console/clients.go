@@ -31,6 +31,7 @@ type clientRow struct {
 	Class      string
 	Probes     string // why a consumer gets only probes, and when the next one
 	Consumers  int
+	Channels   int
 	Held       int
 	Oldest     time.Duration // how long it has held its oldest message; 0 if it holds none
 	Speed      float32       // messages a second that it settles
@@ -92,7 +93,7 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
 			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
-		r.Published = float32(i.PublishSpeed)
+		r.Published, r.Channels = float32(i.PublishSpeed), i.Channels
 		r.State, r.Class = workState(&r, i.Workload)
 		return r
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -66,8 +67,8 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 	}
 }
 
-func (n amqpNode) Dial(p access.Principal, remote, name string, channels func() int) (net.Conn, error) {
-	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient{Name: name, Channels: channels})
+func (n amqpNode) Dial(p access.Principal, remote, name string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
+	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient{Name: name, Channels: channels, Limits: limits})
 }
 
 func (n amqpNode) LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error) {

@@ -17,10 +17,8 @@ import (
 
 const (
 	limitsEvery = 2 * time.Second
-
-	// The warning begins at one part of a limit, and ends below a lower one, so that it does not flicker.
-	nearBegins = 0.8 // like the alert FerryLimitNear
-	nearEnds   = 0.7
+	// renameEvery is the least time between two lines of the log that name different users of one limit.
+	renameEvery = time.Minute
 )
 
 // watchLimits measures the use of all limits regularly, until ctx ends.
@@ -29,7 +27,7 @@ func (s *Supervisor) watchLimits(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		_ = s.check(func(n *node) error { // there is no node during a rebuild
-			n.nearLimits.follow(s.limitUses(n), n.log)
+			n.nearLimits.follow(s.limitUses(ctx, n), n.log)
 			return nil
 		})
 		select {
@@ -40,13 +38,9 @@ func (s *Supervisor) watchLimits(ctx context.Context) {
 	}
 }
 
-func (s *Supervisor) limitUses(n *node) (all limit.Uses) {
-	n.broker.NoteLimits(&all)
+func (s *Supervisor) limitUses(ctx context.Context, n *node) (all limit.Uses) {
 	if s.amqp != nil {
 		limit.Note(&all, limit.AMQPConnections, s.amqp.Connections(), n.files.amqp, "")
-	}
-	if s.api != nil {
-		limit.Note(&all, limit.APIConnections, s.api.Connections(), n.files.api, "")
 	}
 	if pool := &s.budget.Connections; s.budget.Memory > 0 { // large connections, as of the doors, are refused first
 		limit.Note(&all, limit.ConnectionMemory, pool.Used(), pool.LimitFor(budget.SmallBytes+1), "")
@@ -54,12 +48,31 @@ func (s *Supervisor) limitUses(n *node) (all limit.Uses) {
 	if open, err := countOpenFiles(); err == nil {
 		limit.Note(&all, limit.OpenFiles, open, openFilesMax(), "")
 	}
+	// These come last, because they also name the clients that use the limits above.
+	if s.api != nil {
+		s.api.NoteLimits(&all)
+	}
+	n.broker.NoteLimits(ctx, &all)
 	return all
 }
 
 // limitWatch warns before a limit refuses clients. Only the log names queues and users: every user can
 // read the status of the cluster. One goroutine calls follow, and any may read.
-type limitWatch struct{ last atomic.Pointer[limitSample] }
+type limitWatch struct {
+	last   atomic.Pointer[limitSample]
+	logged [len(limit.Uses{})]loggedUse // only follow uses it
+}
+
+// loggedUse is the last warning of a limit in the log.
+type loggedUse struct {
+	limit.Use
+	at time.Time
+}
+
+// outdatedBy reports whether the log should tell of a use: it has reached the limit since, or has other names.
+func (l loggedUse) outdatedBy(u limit.Use) bool {
+	return (u.Reached() && !l.Reached()) || ((u.Of != l.Of || u.By != l.By) && time.Since(l.at) >= renameEvery)
+}
 
 type limitSample struct {
 	uses limit.Uses
@@ -73,18 +86,19 @@ func (w *limitWatch) current() *limitSample {
 	return new(limitSample)
 }
 
-// follow takes a new measurement, and logs the warnings that begin or end.
+// follow takes a new measurement, and logs the warnings that begin, change or end.
 func (w *limitWatch) follow(uses limit.Uses, log *slog.Logger) {
 	before, now := w.current(), &limitSample{uses: uses}
 	for k := range limit.Kind(len(uses)) {
 		was := slices.Contains(before.near, k)
-		is := uses[k].Part() >= nearBegins || (was && uses[k].Part() >= nearEnds)
+		is := uses[k].Part() >= limit.NearBegins || (was && uses[k].High())
 		if is {
 			now.near = append(now.near, k)
 		}
 		switch {
-		case is && !was:
-			log.Warn(nearProblem(uses.Text(k))+": "+k.Remedy(), "warning", health.WarningNearLimit, "limit", k.String(), "of", uses[k].Of)
+		case is && (!was || w.logged[k].outdatedBy(uses[k])):
+			w.logged[k] = loggedUse{uses[k], time.Now()}
+			log.Warn(nearProblem(k.Text(uses[k]))+": "+k.Remedy(), "warning", health.WarningNearLimit, "limit", k.String(), "of", uses[k].Of, "most_by", uses[k].By)
 		case was && !is:
 			log.Info("this node is no longer near a limit", "limit", k.String())
 		}
@@ -93,7 +107,7 @@ func (w *limitWatch) follow(uses limit.Uses, log *slog.Logger) {
 }
 
 func nearProblem(used ...string) string {
-	return strings.Join(used, " and ") + " are in use, and clients are refused at the limit"
+	return strings.Join(used, " and ") + " are in use, and clients are refused or must wait at the limit"
 }
 
 // warning returns the texts of the warning, or "".
@@ -104,7 +118,10 @@ func (w *limitWatch) warning() (problem, remedy string) {
 	}
 	var used, remedies []string
 	for _, k := range now.near {
-		used, remedies = append(used, now.uses.Text(k)), append(remedies, k.Remedy())
+		used, remedies = append(used, k.Text(now.uses[k])), append(remedies, k.Remedy())
+	}
+	if slices.ContainsFunc(now.near, func(k limit.Kind) bool { return now.uses[k].Of+now.uses[k].By != "" }) {
+		remedies = append(remedies, "search this node's log for near_limit to see who uses it")
 	}
 	return nearProblem(used...), strings.Join(slices.Compact(remedies), "; ")
 }

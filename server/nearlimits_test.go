@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -38,6 +39,27 @@ func TestEachLimitWarnsBeforeItRefuses(t *testing.T) {
 	}
 }
 
+func TestLogTellsOfAReachedLimitAndOfItsNextUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w limitWatch
+		follow := func(used int, by string) string {
+			var uses limit.Uses
+			var log strings.Builder
+			limit.Note(&uses, limit.Takes, used, 100, "main")
+			uses.NoteShares(limit.Takes, "main", map[string]int{by: used - 1, "small": 1})
+			uses.NoteShare(limit.Takes, "other shard", "elsewhere", 1000)
+			w.follow(uses, slog.New(slog.NewTextHandler(&log, nil)))
+			return log.String()
+		}
+		require.Contains(t, follow(80, "a"), "most_by=a")
+		require.Contains(t, follow(100, "a"), "100 of 100")
+		require.Empty(t, follow(99, "a")+follow(100, "b"))
+		time.Sleep(renameEvery)
+		require.Empty(t, follow(100, "a"))
+		require.Contains(t, follow(100, "b"), "most_by=b")
+	})
+}
+
 func TestNodeWithoutMemoryForConnectionsSaysSo(t *testing.T) {
 	t.Parallel()
 	c := nodeConfig(t, config.ConsoleOff)
@@ -61,7 +83,7 @@ func TestNodeWithoutMemoryForConnectionsSaysSo(t *testing.T) {
 		}
 		require.Subset(t, got, map[string]float64{
 			"ferry_node_warning near_limit": 1, "ferry_node_limit connection_memory": 112 << 20,
-			"ferry_node_limit_used amqp_connections": 0, "ferry_node_limit_used api_connections": 0,
+			"ferry_node_limit_used amqp_connections": 0, "ferry_node_limit_used api_connections": 0, "ferry_node_limit_used long_polls": 0,
 			"ferry_amqp_connections_limit": 0, "ferry_door_connections_limit": 0, "ferry_server_connections_limit": 0,
 		})
 	}, time.Minute, 100*time.Millisecond)

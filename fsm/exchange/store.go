@@ -189,6 +189,12 @@ func (s *Store) Len() (exchanges, bindings int) { return s.exchanges.Len(), s.by
 // Bytes returns the size of all labels and arguments, which api.MaxShardExchangeBytes limits.
 func (s *Store) Bytes() int { return s.bytes }
 
+// BindingAt returns the binding at a position below their number.
+func (s *Store) BindingAt(i int) *Binding {
+	item, _ := s.bySource.GetAt(i)
+	return item.binding
+}
+
 // Find returns the stored binding that equals b, or nil.
 func (s *Store) Find(b api.Binding) *Binding {
 	item, _ := s.bySource.Get(sourceItem{b.Source, b.Key, &Binding{Binding: b}})

@@ -55,13 +55,17 @@ func (l *Layout) check() error {
 	return nil
 }
 
-func (l *Layout) checkCounts() error {
-	implicit := 0 // names that were assigned only to create a memory queue or topic
+// ImplicitNames counts the names that were assigned only to create a memory queue or topic.
+func (l *Layout) ImplicitNames() (implicit int) {
 	for _, a := range l.Names {
 		if a.Implicit {
 			implicit++
 		}
 	}
+	return implicit
+}
+
+func (l *Layout) checkCounts() error {
 	for _, c := range []struct {
 		n, most int
 		of      string
@@ -71,7 +75,7 @@ func (l *Layout) checkCounts() error {
 		{len(l.Shards), api.MaxShards, "shards"},
 		{len(l.Homes), MaxHomes, "assigned users"},
 		{len(l.Names), api.MaxAssignments, "assigned names and prefixes"},
-		{implicit, api.MaxImplicitAssignments, "memory queues and topics outside of the prefixes of memory shards"},
+		{l.ImplicitNames(), api.MaxImplicitAssignments, "memory queues and topics outside of the prefixes of memory shards"},
 	} {
 		if c.n > c.most {
 			return fmt.Errorf("%w: at most %d %s", ErrLimit, c.most, c.of)

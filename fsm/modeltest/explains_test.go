@@ -52,7 +52,7 @@ var readyCauses = []string{api.ExplainPaused, api.ExplainNoConsumer, api.Explain
 
 // causes returns the causes of a queue, in the order of the explanation.
 func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
-	var all reasons
+	all := m.reachedLimits(q)
 	all.add(len(q.messages) == int(q.count(leased)), fsm.ExplainedCause{Kind: api.ExplainEmpty})
 	all.add(q.paused, fsm.ExplainedCause{Kind: api.ExplainPaused})
 	q.consumerCauses(&all)
@@ -93,6 +93,27 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 	all.add((most.MaxMessages > 0 && held >= most.MaxMessages) || (most.MaxBytes > 0 && q.bytes() >= most.MaxBytes), fsm.ExplainedCause{Kind: api.ExplainFull, Count: held})
 	all.add(m.refusesPublish(q, 1) != api.CauseNone || q.readyLimitAt(amount{use.messages + 1, use.bytes + 1}) != api.CauseNone, fsm.ExplainedCause{Kind: api.ExplainReadyLimit, Count: use.messages})
 	all.add(q.lifetime.overdue || q.lifetime.endsAt != 0, fsm.ExplainedCause{Kind: api.ExplainUnused})
+	return all
+}
+
+// reachedLimits returns the limits at which a queue refuses, apart from those of its length.
+func (m *Model) reachedLimits(q *queue) (all reasons) {
+	add := func(used, most int) {
+		all.add(most > 0 && used >= most, fsm.ExplainedCause{Kind: api.ExplainLimit, Count: uint64(used), Of: uint64(most)})
+	}
+	groups := 0
+	for _, l := range q.countedSubqueues() {
+		if !l.isDefault() {
+			groups++
+		}
+	}
+	add(len(q.window.entries), int(q.settings.DedupCapacity))
+	add(groups, m.bounds.Groups)
+	add(len(q.tenants()), m.bounds.Tenants)
+	if sub := q.subscription; sub != nil {
+		add(len(sub.topic.window.entries), int(sub.topic.settings.DedupCapacity))
+	}
+	add(len(m.takeList()), m.bounds.Takes)
 	return all
 }
 

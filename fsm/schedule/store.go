@@ -59,6 +59,12 @@ func (s *Store) Copy() *Store {
 // Len returns the number of schedules.
 func (s *Store) Len() int { return s.byID.Len() }
 
+// At returns the schedule at a position below Len.
+func (s *Store) At(i int) *Schedule {
+	x, _ := s.byName.GetAt(i)
+	return x
+}
+
 // Bytes returns the size of all records.
 func (s *Store) Bytes() int { return s.bytes }
 

@@ -2,6 +2,7 @@ package budget
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -227,6 +228,11 @@ func (a *Account) Take(bytes int) bool {
 	a.pool.mu.Lock()
 	defer a.pool.mu.Unlock()
 	return a.take(int64(bytes), false)
+}
+
+// SpareWithin returns the most bytes that TakeSpare would take now.
+func (p *Pool) SpareWithin(quarters int) int {
+	return int(min(max(0, p.Limit()/4*int64(quarters)-p.Used()), math.MaxInt))
 }
 
 // TakeSpare is like Take, for memory that the caller can do without. It uses the pool only up to so many

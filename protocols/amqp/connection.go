@@ -118,7 +118,7 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	c.session, err = p.connect(ctx, sessionOptions{
 		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote, memory: c.accounts.idle,
 		name:     textIn(c.properties, "connection_name"),
-		channels: c.channels.count, blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
+		channels: c.channels.count, channelMax: int(c.channelMax), blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
 	})
 	if err != nil {
 		c.giveUp()

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -33,8 +34,8 @@ type Node interface {
 	LoginFailed(remote string, why error)
 	Rules() *access.Rules
 	// Dial returns a connection to the broker inside of the process, with the rights of a principal.
-	// Lists of connections show name, which is the connection_name or "", and call channels.
-	Dial(p access.Principal, remote, name string, channels func() int) (net.Conn, error)
+	// Lists of connections show name, which is the connection_name or "", and call channels. Warnings call limits.
+	Dial(p access.Principal, remote, name string, channels func() int, limits func(limit.Report)) (net.Conn, error)
 	// LeasedBody returns the body of a leased message, or nil if the message is gone. An error may pass.
 	LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error)
 	// FreeConnections returns how many more connections the broker accepts.

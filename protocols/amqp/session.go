@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	rabbit "github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/basic"
@@ -30,6 +31,9 @@ const (
 	// pipeHeartbeat is the longest that a broker allows. A pipe in memory cannot fail unnoticed, and pings
 	// would be most of the work for an idle connection.
 	pipeHeartbeat = 5 * time.Minute
+	// reportedChannelsMin is the lowest channel_max whose use is reported. A client that asks for fewer channels
+	// means to use them all.
+	reportedChannelsMin = 100
 )
 
 // session is the side of a connection that faces the broker. Tests of the protocol replace it.
@@ -60,15 +64,16 @@ type connector func(ctx context.Context, o sessionOptions) (session, error)
 
 // sessionOptions describe a new session. Its functions do not block.
 type sessionOptions struct {
-	port      Options
-	shared    *channel.Connection // without Client, which the connector sets
-	principal access.Principal
-	remote    string
-	memory    *budget.Account     // has enough for one pipe
-	name      string              // its connection_name or "", for lists of connections
-	channels  func() int          // likewise
-	blocked   func(reason string) // "" when publishes go on
-	ended     func(*frame.Error)  // the session cannot go on
+	port       Options
+	shared     *channel.Connection // without Client, which the connector sets
+	principal  access.Principal
+	remote     string
+	memory     *budget.Account // has enough for one pipe
+	name       string          // its connection_name or "", for lists of connections
+	channels   func() int      // likewise
+	channelMax int
+	blocked    func(reason string) // "" when publishes go on
+	ended      func(*frame.Error)  // the session cannot go on
 }
 
 // brokerSession is a session on a client.Conn.
@@ -83,6 +88,12 @@ type brokerSession struct {
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, name: o.name, channels: o.channels, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
+	s.pipes.limits = func(report limit.Report) {
+		if o.channelMax >= reportedChannelsMin {
+			report(limit.Channels, o.channels(), o.channelMax, "")
+		}
+		s.basic.ReportLimits(report)
+	}
 	// If an operator closes a connection that has no session yet, the client would only dial again.
 	onState := func(_ client.State, err error) {
 		if errors.Is(err, client.ErrSessionExpired) {
@@ -201,6 +212,7 @@ type pipes struct {
 	remote   string
 	name     string
 	channels func() int
+	limits   func(limit.Report)
 	memory   *budget.Account
 
 	mu        sync.Mutex
@@ -217,7 +229,7 @@ type pipe struct {
 func (ps *pipes) dial(context.Context, string) (net.Conn, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	nc, err := ps.node.Dial(ps.principal, ps.remote, ps.name, ps.channels)
+	nc, err := ps.node.Dial(ps.principal, ps.remote, ps.name, ps.channels, ps.limits)
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,9 @@ package door
 
 import (
 	"container/list"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,7 +39,7 @@ type listener struct {
 	once   sync.Once
 
 	mu      sync.Mutex
-	open    int
+	open    map[*socket]struct{}
 	refused int       // of the open ones
 	waiting list.List // of the *socket for which the port waits, the longest first
 }
@@ -66,7 +68,7 @@ type socketAddr struct {
 }
 
 func newListener(of net.Listener, most int, b *budget.Budget) *listener {
-	return &listener{Listener: of, most: most, budget: b, closed: make(chan struct{})}
+	return &listener{Listener: of, most: most, budget: b, open: map[*socket]struct{}{}, closed: make(chan struct{})}
 }
 
 // Accept implements net.Listener. One goroutine calls it.
@@ -106,14 +108,14 @@ func (l *listener) newSocket(nc net.Conn) *socket {
 func (l *listener) admit(s *socket, refused bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.open >= l.most || (refused && l.refused >= refusedMax) || (!refused && !s.itself.Take(socketBytes)) {
+	if len(l.open) >= l.most || (refused && l.refused >= refusedMax) || (!refused && !s.itself.Take(socketBytes)) {
 		return false
 	}
 	s.refused = refused
 	if refused {
 		l.refused++
 	}
-	l.open++
+	l.open[s] = struct{}{}
 	return true
 }
 
@@ -135,7 +137,20 @@ func (l *listener) isClosed() bool {
 func (l *listener) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.open
+	return len(l.open)
+}
+
+// countByHost returns the number of open connections from each IP address.
+func (l *listener) countByHost() map[string]int {
+	l.mu.Lock()
+	open := slices.Collect(maps.Keys(l.open))
+	l.mu.Unlock()
+	counts := map[string]int{}
+	for _, s := range open {
+		host, _, _ := net.SplitHostPort(s.RemoteAddr().String()) // a TCP address has both
+		counts[host]++
+	}
+	return counts
 }
 
 // closeSlowest closes the connection that has waited for the longest time, if that is at least slowTime.
@@ -218,7 +233,7 @@ func (s *socket) forget() {
 	if !s.closed {
 		s.closed = true
 		s.closeAccounts()
-		s.l.open--
+		delete(s.l.open, s)
 		if s.refused {
 			s.l.refused--
 		}

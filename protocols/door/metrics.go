@@ -4,6 +4,8 @@ import (
 	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 )
 
 // metrics are those of a Port.
@@ -23,7 +25,7 @@ func newMetrics(p *Port) *metrics {
 		requests,
 		gauge("connections", "Open connections on --api.", p.listener.count),
 		gauge("connections_limit", "Limit of the connections on --api: the lowest by --connections, open files and free memory.", func() int {
-			return min(p.o.Connections, p.Connections()+p.o.Budget.Connections.Admits(socketBytes))
+			return min(p.o.Connections, p.listener.count()+p.o.Budget.Connections.Admits(socketBytes))
 		}),
 		gauge("callers", "Callers of the last minute on --api: one for each door, user, token and IP address.", p.pool.size),
 		gauge("waiting_takes", "Long polls on --api.", func() int { return int(p.waiting.Load()) }),
@@ -38,5 +40,14 @@ func (m *metrics) count(r *Request, status int) {
 // Metrics returns the metrics of the port.
 func (p *Port) Metrics() []prometheus.Collector { return p.metrics.all }
 
-// Connections returns the number of open connections.
-func (p *Port) Connections() int { return p.listener.count() }
+// NoteLimits notes the use of the port's limits, and the host with the most connections.
+func (p *Port) NoteLimits(all *limit.Uses) {
+	limit.Note(all, limit.APIConnections, p.listener.count(), p.o.Connections, "")
+	limit.Note(all, limit.LongPolls, int(p.waiting.Load()), p.pollsMax(), "")
+	limit.Note(all, limit.MoveTasks, len(p.jobs), MaxJobs, "")
+	for _, k := range []limit.Kind{limit.APIConnections, limit.LongPolls, limit.ConnectionMemory} {
+		if all[k].High() {
+			all.NoteShares(k, "", p.listener.countByHost())
+		}
+	}
+}

@@ -56,9 +56,7 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 	ctx, cancel := context.WithTimeout(r.HTTP.Context(), o.Wait+o.Collect+RequestTimeout)
 	defer cancel()
 	if o.Wait > 0 || o.Collect > 0 {
-		// The other connections are for the publishes that the takes wait for, and for their acks.
-		most := int(min(int64(p.o.Connections), p.o.Budget.Connections.Limit()/socketBytes))
-		most -= max(1, most/8)
+		most := p.pollsMax()
 		defer p.waiting.Add(-1)
 		if p.waiting.Add(1) > int64(most) {
 			return nil, Problemf(api.CodeLimit, "this node has %d long polls, which is its limit (see --connections and --memory-limit)", most)
@@ -74,6 +72,13 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 		return nil, errLoggedOut // the pool closes a connection that is in use for no other reason
 	}
 	return taken, err
+}
+
+// pollsMax returns the limit of long polls. The other connections are for the publishes that the polls wait for,
+// and for their acks.
+func (p *Port) pollsMax() int {
+	most := int(min(int64(p.o.Connections), p.o.Budget.Connections.Limit()/socketBytes))
+	return most - max(1, most/8)
 }
 
 // inStep lengthens a long wait so that it ends with those of other polls.

@@ -44,6 +44,8 @@ const (
 	ExplainFull              = "full"             // the queue has as many messages or bytes as it may
 	ExplainReadyLimit        = "ready_limit"      // the queue has as many ready messages or bytes as it may
 	ExplainKeepsOverflow     = "keeps_overflow"   // a policy keeps the messages that a limit pushes out, so the limit frees no space
+	ExplainLimit             = "limit"            // the deduplication window is full, or there are as many groups, tenants, consumers or takes as possible
+	ExplainUnackedLimit      = "unacked_limit"    // AMQP consumers hold as much as their node allows, whatever their prefetch
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
 	ExplainBindingStopped    = "binding_stopped"  // the owner of a binding on the way to the queue lacks a right
 	ExplainBound             = "bound"            // of an empty queue: a binding through which it gets messages

@@ -47,6 +47,13 @@ func (s *Set) Add(ctx context.Context, m transport.Watch) (_ context.Context, do
 	}, nil
 }
 
+// Len returns the number of unanswered watches.
+func (s *Set) Len() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.count
+}
+
 // End ends the context of the watch that waits for a queue, if there is one.
 func (s *Set) End(queue string, cause error) {
 	s.mu.Lock()

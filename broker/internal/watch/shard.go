@@ -67,6 +67,13 @@ func (s *Shard) Applied(a fsm.Activity) {
 	s.board.changed(a.Changed)
 }
 
+// Waiting returns the number of watches that wait at this leader.
+func (s *Shard) Waiting() int {
+	s.board.mu.Lock()
+	defer s.board.mu.Unlock()
+	return s.board.waiting
+}
+
 // leader returns the leader, and a context that ends when that may be outdated.
 func (s *Shard) leader() (node string, route context.Context, err error) {
 	s.mu.Lock()

@@ -1,6 +1,6 @@
 // Package limit names the counts at which a node or shard refuses clients, so that the operator hears of
 // each before a client does. The owner of a count enforces it, and reports it as a Use. The node warns
-// (server/nearlimits.go). The limits in the settings of a queue are not here: see api.QueueLimits.
+// (server/nearlimits.go). The limits of a queue's length are not here: see api.QueueLimits.
 package limit
 
 import (
@@ -12,7 +12,7 @@ import (
 // Kind is one limit.
 type Kind uint8
 
-// The limits of a node, and then those of a shard.
+// The limits of a node, of a shard, of single clients, of the HTTP port, and of the cluster.
 const (
 	Connections Kind = iota
 	AMQPConnections
@@ -34,12 +34,39 @@ const (
 	Groups
 	Tenants
 	Subscriptions
+	Dedup
+	LabelBytes
+	ShardWatches
+
+	SessionConsumers
+	SessionPrefetch
+	ExclusiveQueues
+	Requests
+	Watches
+	Channels
+	Gets
+	Unacked
+	UnackedMemory
+	UnackedBytes
+
+	LongPolls
+	MoveTasks
+
+	Assignments
+	MemoryNames
+	UserBytes
+	Passwords
+	Vhosts
+	Policies
+	PolicyBytes
 )
 
 const (
 	raiseConnections = "close idle connections (ferry connection list), use more nodes, or raise --connections and ulimit -n"
 	deleteUnused     = "delete unused ones, or add a shard"
 	useMoreQueues    = "spread them over more queues"
+	holdFewer        = "ack sooner, set a lower prefetch, or start more workers (Celery holds each task with a countdown until it is due)"
+	removeUnused     = "remove unused ones"
 )
 
 var kinds = [...]struct {
@@ -65,6 +92,31 @@ var kinds = [...]struct {
 	Groups:           {"groups", "message groups of one queue", useMoreQueues, false},
 	Tenants:          {"tenants", "tenants of one queue", useMoreQueues, false},
 	Subscriptions:    {"subscriptions", "subscriptions of one topic", "delete unused ones, or use more topics", false},
+	Dedup:            {"dedup", "IDs of one deduplication window", "raise its dedup-capacity, or shorten its dedup-window", false},
+	LabelBytes:       {"label_bytes", "for the labels, tags and arguments of a shard's queues", deleteUnused, true},
+	ShardWatches:     {"shard_watches", "polls that wait in a shard", "poll fewer queues, or add a shard", false},
+
+	SessionConsumers: {"connection_consumers", "consumers of one connection", "cancel unused consumers, or use more connections", false},
+	SessionPrefetch:  {"connection_prefetch", "messages of prefetch of one connection", "set a lower prefetch, or use more connections", false},
+	ExclusiveQueues:  {"exclusive_queues", "exclusive queues of one connection", "let the program delete or reuse its reply queues", false},
+	Requests:         {"requests", "pending requests of one connection", "start more responders, or use more connections", false},
+	Watches:          {"watches", "polled queues of one client", "spread the queues over more clients or nodes", false},
+	Channels:         {"channels", "channels of one AMQP connection", "let the program close or reuse its channels (ferry connection list)", false},
+	Gets:             {"gets", "unacked gets of one AMQP channel", "let the program ack the messages of basic.get", false},
+	Unacked:          {"unacked", "unacked messages of one AMQP consumer", holdFewer, false},
+	UnackedMemory:    {"unacked_memory", "unacked messages that the node's memory allows one AMQP consumer", "raise --memory-limit, ack sooner, or set a lower prefetch", false},
+	UnackedBytes:     {"unacked_bytes", "for the unacked messages of one AMQP consumer", holdFewer, true},
+
+	LongPolls: {"long_polls", "long polls on --api", "use fewer pollers or more nodes, or raise --connections and --memory-limit", false},
+	MoveTasks: {"move_tasks", "SQS move tasks", "wait for tasks or cancel them, or start them at another node", false},
+
+	Assignments: {"assignments", "names and prefixes that are assigned to shards", "assign prefixes in place of names (ferry shard assign)", false},
+	MemoryNames: {"memory_names", "memory queues and topics without an assigned prefix", "assign their prefix to a memory shard (ferry shard assign)", false},
+	UserBytes:   {"user_bytes", "for users", removeUnused, true},
+	Passwords:   {"passwords", "passwords", removeUnused, false},
+	Vhosts:      {"vhosts", "vhosts", removeUnused, false},
+	Policies:    {"policies", "policies", removeUnused, false},
+	PolicyBytes: {"policy_bytes", "for passwords, vhosts and policies", removeUnused, true},
 }
 
 // String returns the name in metrics and logs.
@@ -76,8 +128,25 @@ func (k Kind) Remedy() string { return kinds[k].remedy }
 // Use is how much of a limit is used.
 type Use struct {
 	Used, Max int64  // Max is 0 if the limit does not apply
-	Of        string // name of the shard, queue, topic or user; "" for the node
+	Of        string // name of the shard, queue, topic, user or client; "" for the node or the cluster
+	By        string // who uses most of a limit that many share; "" if that is not known
+	byUsed    int
 }
+
+// A warning begins at one part of a limit, and ends below a lower one, so that it does not flicker.
+const (
+	NearBegins = 0.8 // like the alert FerryLimitNear
+	NearEnds   = 0.7
+)
+
+// High reports whether the use may have a warning. Only then is it worth the work to find names.
+func (u Use) High() bool { return u.Part() >= NearEnds }
+
+// Reached reports whether the limit applies and is used up.
+func (u Use) Reached() bool { return u.Max > 0 && u.Used >= u.Max }
+
+// Report takes the use of a limit of one client. queue is that of a consumer whose limit it is, or "".
+type Report func(k Kind, used, most int, queue string)
 
 // Part returns the used part of the limit.
 func (u Use) Part() float64 { return float64(u.Used) / float64(max(1, u.Max)) }
@@ -86,16 +155,31 @@ func (u Use) Part() float64 { return float64(u.Used) / float64(max(1, u.Max)) }
 // queues and users.
 type Uses [len(kinds)]Use
 
-// Note keeps a use if it is the highest of its kind. It ignores a limit of 0.
-func Note[N int | int64](all *Uses, k Kind, used, most N, of string) {
-	if u := (Use{int64(used), int64(most), of}); most > 0 && (all[k].Max == 0 || u.Part() > all[k].Part()) {
+// Note keeps a use if it is the highest of its kind, and reports whether it is. It ignores a limit of 0.
+func Note[N int | int64](all *Uses, k Kind, used, most N, of string) bool {
+	if u := (Use{Used: int64(used), Max: int64(most), Of: of}); most > 0 && (all[k].Max == 0 || u.Part() > all[k].Part()) {
 		all[k] = u
+		return true
+	}
+	return false
+}
+
+// NoteShare keeps by as the largest user of a limit, if no other has used more. It follows the Note with the same of.
+func (all *Uses) NoteShare(k Kind, of, by string, used int) {
+	if u := &all[k]; u.Of == of && (used > u.byUsed || (used == u.byUsed && by < u.By)) {
+		u.By, u.byUsed = by, used
 	}
 }
 
-// Text returns a text such as "80 of 100 connections". It leaves out Of, which not every user may see.
-func (all *Uses) Text(k Kind) string {
-	u := all[k]
+// NoteShares calls NoteShare for each user of a limit.
+func (all *Uses) NoteShares(k Kind, of string, used map[string]int) {
+	for by, n := range used {
+		all.NoteShare(k, of, by, n)
+	}
+}
+
+// Text returns a text such as "80 of 100 connections". It leaves out the names, which not every user may see.
+func (k Kind) Text(u Use) string {
 	if kinds[k].bytes {
 		return fmt.Sprintf("%s of %s %s", bytesize.Bytes(u.Used).Rounded(), bytesize.Bytes(u.Max).Rounded(), kinds[k].counted)
 	}

@@ -31,6 +31,7 @@ type Connection struct {
 	Since        string  `json:"since"` // RFC 3339
 	Sessions     int     `json:"sessions"`
 	Consumers    int     `json:"consumers"`
+	Channels     int     `json:"channels"` // of an AMQP client
 	Published    int     `json:"published"`
 	PublishSpeed float64 `json:"published_per_second"`
 	Handled
@@ -40,7 +41,7 @@ type Connection struct {
 func ConnectionOf(i client.ConnectionInfo) Connection {
 	return Connection{
 		ID: i.ID, Name: i.Name, User: i.User, Door: i.Door, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: Time(i.Since),
-		Sessions: i.Sessions, Consumers: i.Consumers, Published: i.Published, PublishSpeed: i.PublishSpeed,
+		Sessions: i.Sessions, Consumers: i.Consumers, Channels: i.Channels, Published: i.Published, PublishSpeed: i.PublishSpeed,
 		Handled: handledOf(i.Held, i.HeldSince, i.Workload),
 	}
 }

@@ -48,13 +48,13 @@ func (a *app) connectionList() *cobra.Command {
 			for _, i := range list {
 				views = append(views, view.ConnectionOf(i))
 				rows = append(rows, []string{i.ID, i.Name, i.User, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
-					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed), i.Door})
+					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed), i.Door, some(uint64(i.Channels))})
 			}
 			a.warnMissing(missing)
 			if a.json() {
 				return printJSON(a.Out, views)
 			}
-			return table(a.Out, []string{"CONNECTION", "NAME", "USER", "ADDRESS", "AGE", "CONSUMERS", "HELD", "OLDEST", "SETTLED/S", "PUBLISHED/S", "DOOR"}, rows)
+			return table(a.Out, []string{"CONNECTION", "NAME", "USER", "ADDRESS", "AGE", "CONSUMERS", "HELD", "OLDEST", "SETTLED/S", "PUBLISHED/S", "DOOR", "CHANNELS"}, rows)
 		})
 	}
 	return a.remote(c)

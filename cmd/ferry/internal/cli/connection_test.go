@@ -25,12 +25,13 @@ func TestConnectionAndConsumerLists(t *testing.T) {
 	faults := []transport.NodeFault{{Node: "n3", Code: api.CodeUnsupported, Text: "node n3 runs an older build"}}
 	held := time.Now().Add(-time.Hour).UnixMilli()
 	n.replies[transport.QueryConnections] = transport.ConnectionList{Faults: faults, Connections: []transport.ConnectionInfo{
-		{Node: "n1", Number: 7, Name: "idle"}, {Node: "n1", Number: 8, Name: "busy", Held: 1, HeldSinceMs: held + 60_000},
+		{Node: "n1", Number: 7, Name: "idle", Channels: 1900}, {Node: "n1", Number: 8, Name: "busy", Held: 1, HeldSinceMs: held + 60_000},
 		{Node: "n2", Number: 9, Name: "sleeper\x1b[2J", Held: 3, HeldSinceMs: held, Work: transport.Workload{Settled: 2, PerKilosecond: 1500}}}}
 	r := n.run(ExitOK, "", "connection", "list")
 	require.Equal(t, []string{"n2/9", "n1/8", "n1/7"}, firstWords(r.out), "the one that has held a message longest is first")
 	require.Contains(t, r.out, "1h0m0s")
 	require.Contains(t, r.out, "1.5")
+	require.Regexp(t, `(?m)^n1/7 .* 1900$`, r.out)
 	require.NotContains(t, r.out, "\x1b")
 	require.Equal(t, "Incomplete: node n3 runs an older build.\n", r.err)
 

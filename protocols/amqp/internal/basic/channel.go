@@ -27,12 +27,14 @@ type Queues interface {
 type Shared struct {
 	credit creditPool
 	late   lateChannels
+	open   openChannels
 }
 
 // Channel serves the classes basic, confirm and tx of one channel. Its calls must not overlap. After an
 // error the caller must close it.
 type Channel struct {
 	link      *channel.Link
+	shared    *Shared
 	composer  message.Composer
 	publisher *publisher
 	consumers *consumers
@@ -49,12 +51,14 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 	settler := newSettler(link)
 	deliverer := newDeliverer(link, queues, settler, &shared.late)
 	consumers := &consumers{link: link, queues: queues, pool: &shared.credit, deliverer: deliverer, settler: settler}
-	return &Channel{
-		link: link, consumers: consumers, deliverer: deliverer, settler: settler,
+	c := &Channel{
+		link: link, shared: shared, consumers: consumers, deliverer: deliverer, settler: settler,
 		composer:  message.Composer{Sender: message.Sender{Vhost: link.Vhost, User: link.User, Login: link.Login, Rules: link.Rules, ReplyQueue: consumers.replyQueue}},
 		publisher: newPublisher(link, settler.release),
 		getter:    &getter{link: link, queues: queues, deliverer: deliverer, leases: settler.taken},
 	}
+	shared.open.add(c)
+	return c
 }
 
 // Publish publishes a message whose properties are well-formed. It waits only for room in the client's
@@ -218,6 +222,7 @@ func (c *Channel) Flush(ctx context.Context) error {
 // messages to their queues, with those without acks that the socket has not taken. lost says that the client
 // is gone without a word. If ctx ends first, the caller must end the session, which returns the rest.
 func (c *Channel) Close(ctx context.Context, lost bool) {
+	c.shared.open.remove(c)
 	c.deliverer.stop()
 	_ = c.tx.rollback()          // fails only if there is no transaction
 	_ = c.Flush(c.link.Flushing) // the publisher has reported its failure

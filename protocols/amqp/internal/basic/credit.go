@@ -76,6 +76,13 @@ func (p *creditPool) takeFirst(n int) int {
 	return n
 }
 
+// left returns the most that take would return.
+func (p *creditPool) left(share int) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(0, share-p.used)
+}
+
 func (p *creditPool) give(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -263,12 +270,7 @@ func (c *credit) plan() {
 	case c.limit > 0 && have >= c.limit:
 		c.wanted.messages = c.limit
 	case c.held >= have:
-		goal, share, quarters := max(2*have, firstCredit), shareWithoutPrefetch, quartersNeeded
-		if c.limit > 0 {
-			goal, share = min(goal, c.limit), shareWithPrefetch
-		} else if goal > plainCredit {
-			quarters = quartersGreedy
-		}
+		goal, share, quarters := c.nextStep()
 		c.grow(c.pool.take(goal-c.reserved, share), quarters)
 		c.wanted.messages = min(goal, c.reserved)
 		starved = c.held >= c.wanted.messages && c.wanted.messages < goal
@@ -278,6 +280,18 @@ func (c *credit) plan() {
 	if c.review == nil && (starved || c.refused || c.wanted.messages > c.kept()) {
 		c.review = time.AfterFunc(reviewAfter, c.reconsider)
 	}
+}
+
+// nextStep returns the credit that the consumer asks for when it has used up its own, and how much of the
+// session's credit and of the node's memory may be in use then. The mutex is held.
+func (c *credit) nextStep() (goal, share, quarters int) {
+	switch goal = max(2*c.wanted.messages, firstCredit); {
+	case c.limit > 0:
+		return min(goal, c.limit), shareWithPrefetch, quartersNeeded
+	case goal > plainCredit:
+		return goal, shareWithoutPrefetch, quartersGreedy
+	}
+	return goal, shareWithoutPrefetch, quartersNeeded
 }
 
 // kept returns the credit that the consumer may have without using it. The mutex is held.
