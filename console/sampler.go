@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ const (
 	sampleRest  = 20                     // the sampler rests this many times longer than it took to list the queues
 	queueRest   = 500 * time.Microsecond // and at least this long for each queue and dead-letter queue
 	seriesMax   = 1000
+	completeMax = 1000        // beyond so many queues, a sample leaves out unused dead-letter queues
 	dropsWait   = time.Second // a silent shard must leave time for the other findings
 	reconnect   = time.Second
 
@@ -43,6 +45,7 @@ type sampler struct {
 	rereads chan chan struct{} // run closes each channel when it has read the queues again
 	outages finding.Outages
 	wiring  wiringReader
+	samples func() []*sample // the last ones of all users
 
 	// Only run uses these.
 	finder  finding.Finder
@@ -71,6 +74,7 @@ type sample struct {
 	at       time.Time
 	took     time.Duration  // to list the queues and exchanges
 	queues   []status.Queue // by name, with the dead-letter queues
+	omitted  int            // see completeMax
 	missing  []string       // shards that did not answer
 	drops    []client.DropInfo
 	traffic  exchangeTraffic
@@ -130,6 +134,27 @@ func (s *sample) queue(name string) *status.Queue {
 	return status.Find(s.queues, name)
 }
 
+// keep adds the next queue of a list. A full copy would take more memory than the queues themselves. So an
+// unchanged queue is shared with the earlier samples, and a long list loses its unused dead-letter queues.
+func (s *sample) keep(q client.QueueInfo, earlier []*sample) {
+	if len(s.queues) >= completeMax && q.DeadLetter == "" && q.Bytes+q.Ready+q.Published+q.Delivered == 0 && q.Consumers == 0 && !q.Paused {
+		if source := s.queue(strings.TrimSuffix(q.Name, api.DeadLetterSuffix)); source != nil && source.Dead == 0 {
+			s.omitted++
+			return
+		}
+	}
+	for _, e := range earlier {
+		if was := e.queue(q.Name); was != nil && *was.QueueInfo == q {
+			s.queues = append(s.queues, status.Queue{QueueInfo: was.QueueInfo})
+			return
+		}
+	}
+	s.queues = append(s.queues, status.Queue{QueueInfo: new(q)})
+}
+
+// listed returns the number of queues and dead-letter queues that were read.
+func (s *sample) listed() int { return len(s.queues) + s.omitted }
+
 // measure returns a newer state of a queue with what only a sample knows of it. s may be nil.
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
@@ -148,8 +173,8 @@ func ageOf(q *client.QueueInfo, at time.Time) time.Duration {
 	return max(0, at.Sub(q.OldestReady))
 }
 
-func newSampler(o *Options, user string) *sampler {
-	return &sampler{o: o, user: user, tried: make(chan struct{}), rereads: make(chan chan struct{}), queues: map[string]*series{},
+func newSampler(o *Options, user string, samples func() []*sample) *sampler {
+	return &sampler{o: o, user: user, samples: samples, tried: make(chan struct{}), rereads: make(chan chan struct{}), queues: map[string]*series{},
 		wiring: wiringReader{asks: make(chan chan struct{})}}
 }
 
@@ -191,7 +216,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		}
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
-			rest = max(rest, sampleRest*next.took, time.Duration(len(next.queues))*queueRest)
+			rest = max(rest, sampleRest*next.took, time.Duration(next.listed())*queueRest)
 		}
 		if !s.rest(ctx, conn, rest) {
 			return
@@ -205,8 +230,8 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 func (s *sampler) sleep(ctx context.Context, since time.Time) (visitor chan struct{}) {
 	var left time.Duration
 	s.mu.Lock()
-	if s.err == nil && len(s.now.queues) <= rereadMax && time.Since(s.visited) > samplerInUse {
-		left = min(time.Duration(len(s.now.queues))*unvisitedRest, unvisitedMax) - time.Since(since)
+	if s.err == nil && s.now.listed() <= rereadMax && time.Since(s.visited) > samplerInUse {
+		left = min(time.Duration(s.now.listed())*unvisitedRest, unvisitedMax) - time.Since(since)
 	}
 	s.asleep = left > 0
 	s.mu.Unlock()
@@ -253,7 +278,7 @@ func (s *sampler) rest(ctx context.Context, conn *client.Conn, d time.Duration) 
 // showChange waits a short time for a sample that has the result of an action, so that the next page
 // does not contradict its report.
 func (s *sampler) showChange(ctx context.Context) {
-	if last := s.last(); last == nil || len(last.queues) > rereadMax {
+	if last := s.last(); last == nil || last.listed() > rereadMax {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, rereadWait)
@@ -275,14 +300,17 @@ func (s *sampler) reread(ctx context.Context, conn *client.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, rereadWait)
 	defer cancel()
 	next := *s.regular
-	next.at, next.queues, next.missing, next.totals = time.Now(), nil, nil, totals{}
+	next.at, next.queues, next.missing, next.omitted, next.totals = time.Now(), nil, nil, 0, totals{}
+	earlier := s.samples()
 	for info, err := range conn.Queues(ctx, "", client.MissingShards(&next.missing)) {
 		if err != nil {
 			return // the next regular sample shows the change, or the error
 		}
-		q := s.regular.measure(&info)
-		next.queues = append(next.queues, q)
-		next.totals.add(q)
+		next.keep(info, earlier)
+	}
+	for i, q := range next.queues {
+		next.queues[i] = s.regular.measure(q.QueueInfo)
+		next.totals.add(next.queues[i])
 	}
 	s.find(ctx, conn, &next)
 	s.mu.Lock()
@@ -375,12 +403,12 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	next := &sample{at: time.Now(), may: s.o.rightsOf(s.user)}
-	last := s.regular
+	last, earlier := s.regular, s.samples()
 	for q, err := range conn.Queues(ctx, "", client.Stale(), client.MissingShards(&next.missing)) {
 		if err != nil {
 			return nil, err
 		}
-		next.queues = append(next.queues, status.Queue{QueueInfo: &q})
+		next.keep(q, earlier)
 	}
 	if len(next.missing) == 0 { // otherwise most of the time was spent waiting
 		next.took = time.Since(next.at)

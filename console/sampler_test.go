@@ -23,7 +23,7 @@ func sampleOf(at time.Time, queues ...client.QueueInfo) *sample {
 }
 
 func TestGrowthOverLongRests(t *testing.T) {
-	s := newSampler(nil, "")
+	s := newSampler(nil, "", nil)
 	var last *sample
 	for i := range int64(3) {
 		next := sampleOf(time.Unix(60*i, 0), client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq", Ready: uint64(i + 1)})
@@ -34,7 +34,7 @@ func TestGrowthOverLongRests(t *testing.T) {
 }
 
 func TestAChartHasALineForFailedAttempts(t *testing.T) {
-	s := newSampler(nil, "")
+	s := newSampler(nil, "", nil)
 	for i := range int64(2) {
 		next := sampleOf(time.Unix(5*i, 0), client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq", Failed: uint64(100 + 35*i)})
 		s.add(s.now, next)
@@ -68,7 +68,7 @@ func TestThousandsOfQueuesHaveABoundedNumberOfHistories(t *testing.T) {
 	for i := range 5 * seriesMax {
 		queues = append(queues, client.QueueInfo{Name: fmt.Sprintf("q%05d", i), DeadLetter: "x", Ready: 1})
 	}
-	s, next := newSampler(nil, ""), sampleOf(time.Unix(5, 0), queues...)
+	s, next := newSampler(nil, "", nil), sampleOf(time.Unix(5, 0), queues...)
 	s.add(nil, next)
 	require.Len(t, s.queues, seriesMax)
 	require.EqualValues(t, len(queues), s.total.Last().Backlog)
@@ -77,7 +77,7 @@ func TestThousandsOfQueuesHaveABoundedNumberOfHistories(t *testing.T) {
 func TestTotalsUseTheWordsOfTheCommandLine(t *testing.T) {
 	next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "a", DeadLetter: "a.dlq", Ready: 1, Leased: 2, Scheduled: 4, Retrying: 8, Parked: 16},
 		client.QueueInfo{Name: "a.dlq", Ready: 32})
-	newSampler(nil, "").add(nil, next)
+	newSampler(nil, "", nil).add(nil, next)
 	require.Equal(t, totals{Ready: 1, Leased: 2, Waiting: 28, Dead: 32}, next.totals)
 }
 
@@ -87,7 +87,7 @@ func TestQueuesAreSortedByRankThenName(t *testing.T) {
 		client.QueueInfo{Name: "a.dlq", Ready: 9},
 		client.QueueInfo{Name: "b", DeadLetter: "b.dlq", Ready: 2, OldestReady: time.Unix(20, 0)},
 		client.QueueInfo{Name: "c", DeadLetter: "c.dlq", Ready: 1, OldestReady: time.Unix(10, 0)})
-	newSampler(nil, "").add(nil, s)
+	newSampler(nil, "", nil).add(nil, s)
 	s.queues[3].In, s.queues[3].Out = 5, 9
 	for order, want := range map[string]string{"name": "abc", "backlog": "bca", "age": "cba", "published": "cab", "growth": "abc"} {
 		rows, _ := queueRows(s, "")
@@ -106,14 +106,14 @@ func TestFirstMessagesOfANewQueueAreCounted(t *testing.T) {
 		last := sampleOf(time.Unix(0, 0))
 		last.cluster.ClusterInfo = client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{{Members: []client.MemberInfo{{Node: "n1", Healthy: healthy}}}}}
 		next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq", Incarnation: 1, Published: 50, Acked: 47})
-		newSampler(nil, "").add(last, next)
+		newSampler(nil, "", nil).add(last, next)
 		require.Equal(t, want, next.totals.In)
 	}
 }
 
 func TestManyQueuesAreReadLessOftenUntilAVisitorComes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSampler(nil, "")
+		s := newSampler(nil, "", nil)
 		slept := func(queues int) time.Duration {
 			s.now = &sample{queues: make([]status.Queue, queues)}
 			began := time.Now()
@@ -139,7 +139,28 @@ func TestManyQueuesAreReadLessOftenUntilAVisitorComes(t *testing.T) {
 func TestEachMessageThatLeavesIsCountedOnce(t *testing.T) {
 	last := sampleOf(time.Unix(0, 0), client.QueueInfo{Name: "a", Published: 20, Ready: 20})
 	next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "a", Published: 30, Ready: 10, Acked: 5, Expired: 10, Dead: 10, Purged: 5})
-	newSampler(nil, "").add(last, next)
+	newSampler(nil, "", nil).add(last, next)
 	q := next.measure(next.queues[0].QueueInfo)
 	require.Equal(t, []float32{2, 1, 4}, []float32{q.In, q.Out, q.Left})
+}
+
+func TestSamplesOfManyQueuesKeepOnlyWhatIsNew(t *testing.T) {
+	read := func(dead uint64, earlier ...*sample) *sample {
+		s := new(sample)
+		for i := range completeMax {
+			name := fmt.Sprintf("q%05d", i)
+			s.keep(client.QueueInfo{Name: name, DeadLetter: name + ".dlq"}, earlier)
+			s.keep(client.QueueInfo{Name: name + ".dlq"}, earlier)
+		}
+		s.keep(client.QueueInfo{Name: "z", DeadLetter: "z.dlq", Dead: dead}, earlier)
+		s.keep(client.QueueInfo{Name: "z.dlq", Ready: dead}, earlier)
+		return s
+	}
+	first := read(0)
+	second := read(1, nil, first)
+	require.Equal(t, 2*completeMax+2, first.listed())
+	require.Nil(t, first.queue("z.dlq"))
+	require.EqualValues(t, 1, second.queue("z.dlq").Ready)
+	require.EqualValues(t, 1, second.queue("z").Dead)
+	require.Same(t, first.queue("q00900").QueueInfo, second.queue("q00900").QueueInfo)
 }

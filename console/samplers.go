@@ -72,6 +72,16 @@ func (s *samplers) of(user string) (*sampler, error) {
 	return u.sampler, nil
 }
 
+// samples returns the last sample of each user. Some may be nil.
+func (s *samplers) samples() (all []*sample) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, u := range s.byUser {
+		all = append(all, u.last())
+	}
+	return all
+}
+
 // sweep drops idle and revoked samplers. A console without users always has a sampler, so that its
 // first page shows the last hour.
 func (s *samplers) sweep() {
@@ -102,7 +112,7 @@ func (s *samplers) start(user string) (*userSampler, error) {
 			return nil, fmt.Errorf("%d other users have the console of this node open: use that of another node", samplersMax)
 		}
 		ctx, cancel := context.WithCancel(s.ctx)
-		u = &userSampler{sampler: newSampler(s.o, user), cancel: cancel}
+		u = &userSampler{sampler: newSampler(s.o, user, s.samples), cancel: cancel}
 		s.byUser[user] = u
 		s.running.Go(func() { u.run(ctx) })
 	}
