@@ -143,6 +143,7 @@ func (b *Broker) connect(sh *shard) {
 			return b.queries.hostsOf(ctx, sh, sessions)
 		},
 		PrepareAmend: sh.prepareAmend,
+		QueueRoom:    func() command.QueueRoom { return b.queueRoom(sh) },
 		Polled:       sh.watches.HasResponder,
 		Applied: func(a fsm.Activity) {
 			sh.watches.Applied(a)

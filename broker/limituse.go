@@ -30,6 +30,7 @@ func (b *Broker) NoteLimits(ctx context.Context, all *limit.Uses) {
 	b.noteClients(all)
 	ctx, cancel := context.WithTimeout(ctx, explainPeers) // for the names of clients at other nodes
 	defer cancel()
+	b.noteQueueMemory(all)
 	for _, rep := range b.replicas.all() {
 		if !rep.leads() {
 			continue

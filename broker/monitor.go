@@ -110,6 +110,7 @@ func (m *monitor) watchPressure(ctx context.Context) {
 			m.logBodies(rep, status.BodyBytes)
 			m.logBacklog(rep, &status)
 			m.sampleLag(rep)
+			rep.sampleQueues()
 			// These two are no alarms, but need a regular call too: one logs dropped messages, the other notes
 			// when leases began.
 			rep.drops.sample(rep.group, m.log, m.now(), false)

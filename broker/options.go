@@ -96,6 +96,7 @@ type Options struct {
 	LagMax            int   // entries that a state may be behind its log before messages are refused; 4,096
 	MemoryLimit       int64 // bytes of message bodies in a group before messages are refused; 0: no limit
 	BacklogLimit      int64 // the same for the memory that messages take besides their bodies
+	QueuesLimit       int64 // memory of the queues of all groups, without messages, at which new ones are refused; 0: no limit
 
 	// Heap returns the live heap of the process at the last garbage collection, and its
 	// limit. Messages are refused at three quarters of the limit, even if something else
@@ -237,6 +238,9 @@ func (o Options) Validate() error {
 	}
 	if o.MemoryLimit < 0 {
 		bad("MemoryLimit is %d", o.MemoryLimit)
+	}
+	if o.QueuesLimit < 0 {
+		bad("QueuesLimit is %d", o.QueuesLimit)
 	}
 	if o.BacklogLimit < 0 {
 		bad("BacklogLimit is %d", o.BacklogLimit)

@@ -215,6 +215,7 @@ func TestLeaderChecksTheAmendOfANodeWithoutAReplica(t *testing.T) {
 		sh.dispatcher.Close()
 		sh.dispatcher = b.dispatch.Open(sh.group, dispatch.GroupOptions{
 			Alarms: func() dispatch.Alarms { return 0 }, RouteChanged: func() {},
+			QueueRoom: func() command.QueueRoom { return b.queueRoom(sh) },
 			PrepareAmend: func(x *command.Amend) *transport.Result {
 				if x.Items[0].Index == 1 {
 					return new(frames.Refusal(api.CodeConflict, fileIsLost("b")))

@@ -20,7 +20,7 @@ func (s *view) NoteLimits(all *limit.Uses) {
 	// So at least detached minus holders sessions can be evicted.
 	note(limit.Sessions, s.sessions.Len()-max(0, s.detached.Len()-holders), api.MaxSessions)
 	note(limit.Takes, s.takes, s.bounds.Takes)
-	note(limit.Queues, s.queues.Len(), api.MaxQueues)
+	limit.Note(all, limit.Queues, s.queues.Len(), api.MaxQueues, s.LargestShare())
 	note(limit.Topics, s.topics.Len(), api.MaxTopics)
 	exchanges, bindings := s.exchanges.Len()
 	note(limit.Exchanges, exchanges, s.bounds.Exchanges)

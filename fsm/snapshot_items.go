@@ -49,6 +49,9 @@ func (f *frameWriter) queue(q *queue) bool {
 		b = wire.AppendBool(wire.AppendInt(wire.AppendUint(b, q.isolation.consumer), q.isolation.until), q.isolation.lapsed)
 	}
 	b = q.letterExpiry.append(b, f.version)
+	if f.version.SharesQueues() {
+		b = wire.AppendString(b, q.creator)
+	}
 	f.b = appendSubscription(appendOptions(b, q, f.version), q)
 	if f.hasUsers && q.subscription != nil {
 		f.b = wire.AppendString(f.b, q.subscription.owner)
@@ -83,6 +86,9 @@ func (x *restorer) queue(c *wire.Cursor) error {
 		q.isolation.lapsed = c.Bool()
 	}
 	q.letterExpiry = readLetterExpiry(c, s.version)
+	if s.version.SharesQueues() {
+		q.creator = c.StringMax(api.MaxPrincipalBytes)
+	}
 	x.options(c, q)
 	x.subscription(c, q)
 	if last, _, ok := s.queues.Max(); ok && last >= q.id {

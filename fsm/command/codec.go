@@ -475,6 +475,14 @@ func Contents(content []byte) uint32 {
 		}
 		from = 1 + c.Offset()
 	}
+	if k := Kind(content[0]); k == KindQueueCreate || k == KindSubscribe {
+		c.SkipN(2) // ordered, predecessor
+		if to := 1 + c.Offset(); c.Nil() {
+			sum = crc32.Update(sum, castagnoli, content[from:to])
+			c.SkipN(2) // Room, which the leader adds
+			from = 1 + c.Offset()
+		}
+	}
 	return max(1, crc32.Update(sum, castagnoli, content[from:]))
 }
 

@@ -26,11 +26,13 @@ type QueueCreate struct {
 	// Escapes is set by the node if the new queue would escape an operator policy, and names that policy. The
 	// command then creates no queue, but still accepts one that exists. From VersionEnforcedPolicies on.
 	Escapes string
+	Room    QueueRoom
 }
 
 func (*QueueCreate) Kind() Kind { return KindQueueCreate }
 func (x *QueueCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
+	f.queueRoom(&x.Room)
 	f.text(&x.Queue)
 	f.settings(&x.Settings)
 	// Escapes is optional but not at the end. If it is set, the writer puts a nil before it. The next field is never
@@ -41,6 +43,28 @@ func (x *QueueCreate) fields(f *codec) {
 	// options by now.
 	if !x.Options.IsZero() {
 		f.policyOwner(&x.PolicyOwner)
+	}
+}
+
+// VersionQueueShares is the first version for which SharesQueues is true.
+const VersionQueueShares Version = 7
+
+// SharesQueues reports whether a queue keeps the user who created it, and whether the limits of a shard's queues
+// have a reserve for other users and vhosts.
+func (v Version) SharesQueues() bool { return v >= VersionQueueShares }
+
+// QueueRoom is the memory that the leader has for the queues of a shard, without their messages. The leader adds
+// it from VersionQueueShares on. Zero means no limit.
+type QueueRoom struct {
+	Bytes   uint64 // for all queues
+	Assured uint64 // each user and vhost gets an equal part of this, even if Bytes are used up
+}
+
+// queueRoom follows the header, and is written only if it is set.
+func (f *codec) queueRoom(r *QueueRoom) {
+	if f.extended(*r != QueueRoom{}) {
+		f.uint(&r.Bytes)
+		f.uint(&r.Assured)
 	}
 }
 
@@ -183,11 +207,13 @@ type Subscribe struct {
 	Durability api.Durability   // only with a Connection, from machine version 3 on
 	Options    api.QueueOptions // as in QueueCreate
 	Escapes    string           // as in QueueCreate
+	Room       QueueRoom
 }
 
 func (*Subscribe) Kind() Kind { return KindSubscribe }
 func (x *Subscribe) fields(f *codec) {
 	f.header(&x.OpHeader)
+	f.queueRoom(&x.Room)
 	f.text(&x.Topic)
 	f.text(&x.Queue)
 	f.text(&x.Filter)

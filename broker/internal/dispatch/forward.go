@@ -99,7 +99,7 @@ func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) 
 	return all
 }
 
-// prepare checks or completes one forwarded command. Only three kinds need that, and those that store
+// prepare checks or completes one forwarded command. Only a few kinds need that, and those that store
 // messages while the room is tight. No other is decoded.
 func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 	if len(content) == 0 {
@@ -107,7 +107,8 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 	}
 	kind := command.Kind(content[0])
 	mayBeHeld := tight && storesMessages(kind)
-	if !mayBeHeld && !slices.Contains([]command.Kind{command.KindAmend, command.KindRequest, command.KindUnread}, kind) {
+	always := []command.Kind{command.KindAmend, command.KindRequest, command.KindUnread, command.KindQueueCreate, command.KindSubscribe}
+	if !mayBeHeld && !slices.Contains(always, kind) {
 		return p
 	}
 	decoded, err := command.Decode(content)
@@ -125,6 +126,12 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 		if len(x.DedupIDs) > 0 {
 			p.command = command.Append(nil, x)
 		}
+	case *command.QueueCreate:
+		x.Room = d.o.QueueRoom()
+		p.command = command.Append(nil, x)
+	case *command.Subscribe:
+		x.Room = d.o.QueueRoom()
+		p.command = command.Append(nil, x)
 	case *command.Unread: // without a Client, it claims that the leader could not read a message
 		if x.Client == "" {
 			p.refusal = new(frames.Refusal(api.CodeMalformed, "only the leader reports an unreadable message"))

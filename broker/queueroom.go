@@ -1,0 +1,48 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
+)
+
+// The queues of all replicas on a node share Options.QueuesLimit. The leader adds to each command that creates a
+// queue how much of it the shard may use, and the state machine decides (fsm/queueshares.go).
+
+// assuredPart is the part of the limit that small shares get even if other queues exceed the limit.
+const assuredPart = 16
+
+// queueRoom returns the room of a shard on this node, or zero if no limit applies.
+func (b *Broker) queueRoom(sh *shard) command.QueueRoom {
+	own := sh.local.Load()
+	if b.o.QueuesLimit == 0 || own == nil || !sh.version().SharesQueues() {
+		return command.QueueRoom{}
+	}
+	own.sampleQueues()
+	room, replicas := b.o.QueuesLimit, int64(1)
+	for _, rep := range b.replicas.all() {
+		if rep != own { // its state is not read, because that may wait
+			room, replicas = room-rep.queueMemory.Load(), replicas+1
+		}
+	}
+	return command.QueueRoom{Bytes: uint64(max(1, room)), Assured: uint64(b.o.QueuesLimit / assuredPart / replicas)}
+}
+
+func (rep *replica) sampleQueues() {
+	rep.group.View(func(s fsm.View) { rep.queueMemory.Store(s.QueueMemory()) })
+}
+
+// noteQueueMemory notes the memory of all queues on this node, with the largest share of the largest shard.
+func (b *Broker) noteQueueMemory(all *limit.Uses) {
+	var sum, most int64
+	var of string
+	for _, rep := range b.replicas.all() {
+		rep.group.View(func(s fsm.View) {
+			used := s.QueueMemory()
+			if sum += used; used > most {
+				most, of = used, s.LargestShare()
+			}
+		})
+	}
+	limit.Note(all, limit.QueueMemory, sum, b.o.QueuesLimit, of)
+}
