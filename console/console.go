@@ -44,6 +44,8 @@ type Options struct {
 	Hosts []string
 	// Key, if it is not empty, must be in the first address that a browser opens.
 	Key string
+	// Memory is the memory limit of the node, which limits the queues that the lists have; 0: none.
+	Memory int64
 
 	Logger *slog.Logger
 }

@@ -35,6 +35,7 @@ type view struct {
 	Status   int     // 0: OK
 	Failure  string
 	Old      string // why the values are old
+	LeftOut  uint64 // queues for which the node has no memory
 
 	functions template.FuncMap // of its user
 }
@@ -49,6 +50,9 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 	}
 	o := &c.console.o
 	v.ReadOnly, v.Old, v.functions = !o.Write, c.sampler.old(), c.nameFunctions()
+	if s := c.sampler.last(); s != nil {
+		v.LeftOut = s.counts.leftOut
+	}
 	v.Done = c.console.reports.get(c.principal.User, r.URL.Query().Get(reportParameter))
 	v.Node, v.Leader, v.Sharded = c.sampler.nodes()
 	if c.principal.User == access.AnonymousUser {

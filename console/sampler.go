@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,7 +22,6 @@ const (
 	sampleRest  = 20                     // the sampler rests this many times longer than it took to list the queues
 	queueRest   = 500 * time.Microsecond // and at least this long for each queue and dead-letter queue
 	seriesMax   = 1000
-	completeMax = 1000        // beyond so many queues, a sample leaves out unused dead-letter queues
 	dropsWait   = time.Second // a silent shard must leave time for the other findings
 	reconnect   = time.Second
 
@@ -74,8 +72,8 @@ type sample struct {
 	at       time.Time
 	took     time.Duration  // to list the queues and exchanges
 	queues   []status.Queue // by name, with the dead-letter queues
-	omitted  int            // see completeMax
-	missing  []string       // shards that did not answer
+	counts   queueCounts
+	missing  []string // shards that did not answer
 	drops    []client.DropInfo
 	traffic  exchangeTraffic
 	cluster  status.Cluster
@@ -123,7 +121,7 @@ func (s *sample) upToDate(shard string) bool {
 
 // couldSee reports whether a queue would be in the sample if it had existed. s may be nil.
 func (s *sample) couldSee(queue string) bool {
-	return s != nil && (s.may == nil || s.may(access.Any, queue))
+	return s != nil && s.counts.leftOut == 0 && (s.may == nil || s.may(access.Any, queue))
 }
 
 // queue returns the queue with a name, or nil. s may be nil.
@@ -133,27 +131,6 @@ func (s *sample) queue(name string) *status.Queue {
 	}
 	return status.Find(s.queues, name)
 }
-
-// keep adds the next queue of a list. A full copy would take more memory than the queues themselves. So an
-// unchanged queue is shared with the earlier samples, and a long list loses its unused dead-letter queues.
-func (s *sample) keep(q client.QueueInfo, earlier []*sample) {
-	if len(s.queues) >= completeMax && q.DeadLetter == "" && q.Bytes+q.Ready+q.Published+q.Delivered == 0 && q.Consumers == 0 && !q.Paused {
-		if source := s.queue(strings.TrimSuffix(q.Name, api.DeadLetterSuffix)); source != nil && source.Dead == 0 {
-			s.omitted++
-			return
-		}
-	}
-	for _, e := range earlier {
-		if was := e.queue(q.Name); was != nil && *was.QueueInfo == q {
-			s.queues = append(s.queues, status.Queue{QueueInfo: was.QueueInfo})
-			return
-		}
-	}
-	s.queues = append(s.queues, status.Queue{QueueInfo: new(q)})
-}
-
-// listed returns the number of queues and dead-letter queues that were read.
-func (s *sample) listed() int { return len(s.queues) + s.omitted }
 
 // measure returns a newer state of a queue with what only a sample knows of it. s may be nil.
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
@@ -216,7 +193,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		}
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
-			rest = max(rest, sampleRest*next.took, time.Duration(next.listed())*queueRest)
+			rest = max(rest, sampleRest*next.took, time.Duration(next.counts.listed)*queueRest)
 		}
 		if !s.rest(ctx, conn, rest) {
 			return
@@ -230,8 +207,8 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 func (s *sampler) sleep(ctx context.Context, since time.Time) (visitor chan struct{}) {
 	var left time.Duration
 	s.mu.Lock()
-	if s.err == nil && s.now.listed() <= rereadMax && time.Since(s.visited) > samplerInUse {
-		left = min(time.Duration(s.now.listed())*unvisitedRest, unvisitedMax) - time.Since(since)
+	if s.err == nil && s.now.counts.listed <= rereadMax && time.Since(s.visited) > samplerInUse {
+		left = min(time.Duration(s.now.counts.listed)*unvisitedRest, unvisitedMax) - time.Since(since)
 	}
 	s.asleep = left > 0
 	s.mu.Unlock()
@@ -278,7 +255,7 @@ func (s *sampler) rest(ctx context.Context, conn *client.Conn, d time.Duration) 
 // showChange waits a short time for a sample that has the result of an action, so that the next page
 // does not contradict its report.
 func (s *sampler) showChange(ctx context.Context) {
-	if last := s.last(); last == nil || last.listed() > rereadMax {
+	if last := s.last(); last == nil || last.counts.listed > rereadMax {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, rereadWait)
@@ -300,13 +277,13 @@ func (s *sampler) reread(ctx context.Context, conn *client.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, rereadWait)
 	defer cancel()
 	next := *s.regular
-	next.at, next.queues, next.missing, next.omitted, next.totals = time.Now(), nil, nil, 0, totals{}
+	next.at, next.queues, next.missing, next.counts, next.totals = time.Now(), nil, nil, queueCounts{}, totals{}
 	earlier := s.samples()
 	for info, err := range conn.Queues(ctx, "", client.MissingShards(&next.missing)) {
 		if err != nil {
 			return // the next regular sample shows the change, or the error
 		}
-		next.keep(info, earlier)
+		next.keep(info, earlier, s.o.Memory)
 	}
 	for i, q := range next.queues {
 		next.queues[i] = s.regular.measure(q.QueueInfo)
@@ -408,7 +385,7 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 		if err != nil {
 			return nil, err
 		}
-		next.keep(q, earlier)
+		next.keep(q, earlier, s.o.Memory)
 	}
 	if len(next.missing) == 0 { // otherwise most of the time was spent waiting
 		next.took = time.Since(next.at)

@@ -115,7 +115,7 @@ func TestManyQueuesAreReadLessOftenUntilAVisitorComes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSampler(nil, "", nil)
 		slept := func(queues int) time.Duration {
-			s.now = &sample{queues: make([]status.Queue, queues)}
+			s.now = &sample{counts: queueCounts{listed: queues}}
 			began := time.Now()
 			require.Nil(t, s.sleep(t.Context(), began.Add(-sampleEvery)))
 			return time.Since(began)
@@ -149,18 +149,30 @@ func TestSamplesOfManyQueuesKeepOnlyWhatIsNew(t *testing.T) {
 		s := new(sample)
 		for i := range completeMax {
 			name := fmt.Sprintf("q%05d", i)
-			s.keep(client.QueueInfo{Name: name, DeadLetter: name + ".dlq"}, earlier)
-			s.keep(client.QueueInfo{Name: name + ".dlq"}, earlier)
+			s.keep(client.QueueInfo{Name: name, DeadLetter: name + ".dlq"}, earlier, 0)
+			s.keep(client.QueueInfo{Name: name + ".dlq"}, earlier, 0)
 		}
-		s.keep(client.QueueInfo{Name: "z", DeadLetter: "z.dlq", Dead: dead}, earlier)
-		s.keep(client.QueueInfo{Name: "z.dlq", Ready: dead}, earlier)
+		s.keep(client.QueueInfo{Name: "z", DeadLetter: "z.dlq", Dead: dead}, earlier, 0)
+		s.keep(client.QueueInfo{Name: "z.dlq", Ready: dead}, earlier, 0)
 		return s
 	}
 	first := read(0)
 	second := read(1, nil, first)
-	require.Equal(t, 2*completeMax+2, first.listed())
+	require.Equal(t, 2*completeMax+2, first.counts.listed)
 	require.Nil(t, first.queue("z.dlq"))
 	require.EqualValues(t, 1, second.queue("z.dlq").Ready)
 	require.EqualValues(t, 1, second.queue("z").Dead)
 	require.Same(t, first.queue("q00900").QueueInfo, second.queue("q00900").QueueInfo)
+}
+
+func TestLeakedQueuesLeaveRoomInASample(t *testing.T) {
+	s := new(sample)
+	for i, q := range []client.QueueInfo{{}, {}, {Ready: 1}, {Ready: 2}, {Consumers: 1}, {Polled: true}, {Ready: smallMessages}, {Ready: 1, Bytes: smallBytes}} {
+		q.Name, q.DeadLetter = fmt.Sprint(i), fmt.Sprint(i, ".dlq")
+		s.keep(q, nil, memoryPerQueue)
+		require.Equal(t, i == 1 || i == 3, s.queue(q.Name) == nil, i)
+	}
+	require.EqualValues(t, 2, s.counts.leftOut)
+	require.EqualValues(t, 2, s.totals.Ready)
+	require.False(t, s.couldSee("1"), "its counters would look like a peak when it returns")
 }

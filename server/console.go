@@ -30,6 +30,7 @@ func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func(
 		Users: consoleUsers{a},
 		Write: c.Console == config.ConsoleWrite, HideBodies: !c.ConsoleBodies,
 		Hosts:  []string{advertised},
+		Memory: memoryLimit(c) / int64(max(1, c.Nodes)),
 		Logger: log,
 	})
 	return w, w.Close
