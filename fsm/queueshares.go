@@ -32,6 +32,7 @@ const (
 	breakerBytes = 200
 	filterBytes  = 240 // a subscription in its topic
 	filledBytes  = 960 // the collections that a queue keeps after its first message
+	copyBytes    = 900 // such a queue is also copied if it changes while a snapshot is written
 	bindingBytes = 300
 )
 
@@ -68,7 +69,7 @@ func (q *queue) footprint() footprint {
 	if q.settings.Breaker {
 		f.memory += breakerBytes
 	}
-	f.memory += filledBytes * uint32(min(q.sequences, 1)+min(q.dead, 1))
+	f.memory += (filledBytes + copyBytes) * uint32(min(q.sequences, 1)+min(q.dead, 1))
 	return f
 }
 

@@ -167,6 +167,9 @@ func TestQueueMemoryIsNearTheHeap(t *testing.T) {
 			}
 		}
 		used := heap() - before
+		if kind == "filled" {
+			used += queues * copyBytes
+		}
 		require.InEpsilon(t, used, d.s.QueueMemory(), 0.15, kind)
 	}
 }
