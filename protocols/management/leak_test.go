@@ -44,7 +44,7 @@ func TestEveryProtocolRefusesOnlyTheNewQueuesOfALeak(t *testing.T) {
 	for round, labels := range []map[string]string{{"l": strings.Repeat("x", 32000)}, nil} {
 		var err error
 		for i := 0; i < 500 && err == nil; i++ {
-			_, err = n.Conn.CreateQueueWithOptions(t.Context(), fmt.Sprint("q", round, i), client.QueueSettings{}, client.QueueOptions{Labels: labels})
+			_, err = n.Conn.CreateQueueWithOptions(t.Context(), fmt.Sprint("q", round, "-", i), client.QueueSettings{}, client.QueueOptions{Labels: labels})
 		}
 		require.ErrorIs(t, err, client.ErrTooMany)
 	}
