@@ -27,8 +27,7 @@ func TestLeaderReportsTheHighestUseOfItsShard(t *testing.T) {
 		p.a.NoteLimits(t.Context(), &leader)
 		p.b.NoteLimits(t.Context(), &follower)
 		require.Equal(t, limit.Use{Used: 1, Max: api.MaxConsumersPerQueueV4, Of: "q70"}, leader[limit.Consumers])
-		require.Equal(t, limit.Use{Used: 2 * queuesAtOnce, Max: api.MaxQueues, Of: fmt.Sprintf("main, where vhost / has %d queues, such as q%d", queuesAtOnce, queuesAtOnce-1)},
-			leader[limit.Queues])
+		require.Equal(t, limit.Use{Used: 2 * queuesAtOnce, Max: api.MaxQueues, Of: "main"}, leader[limit.Queues])
 		require.EqualValues(t, 1, leader[limit.Sessions].Used)
 		require.EqualValues(t, 1, follower[limit.Connections].Used)
 		require.Zero(t, follower[limit.Queues])

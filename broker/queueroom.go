@@ -34,15 +34,18 @@ func (rep *replica) sampleQueues() {
 
 // noteQueueMemory notes the memory of all queues on this node, with the largest share of the largest shard.
 func (b *Broker) noteQueueMemory(all *limit.Uses) {
-	var sum, most int64
-	var of string
+	var sum int64
+	var largest *replica
 	for _, rep := range b.replicas.all() {
-		rep.group.View(func(s fsm.View) {
-			used := s.QueueMemory()
-			if sum += used; used > most {
-				most, of = used, s.LargestShare()
-			}
+		used := rep.queueMemory.Load()
+		if sum += used; largest == nil || used > largest.queueMemory.Load() {
+			largest = rep
+		}
+	}
+	if largest != nil {
+		largest.group.View(func(s fsm.View) {
+			limit.Note(all, limit.QueueMemory, sum, b.o.QueuesLimit, s.Catalog().Layout.NameOf(s.Group()))
+			s.NoteLargestShare(all, limit.QueueMemory)
 		})
 	}
-	limit.Note(all, limit.QueueMemory, sum, b.o.QueuesLimit, of)
 }

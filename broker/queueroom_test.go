@@ -41,9 +41,9 @@ func TestMemoryOfTheLeaderLimitsNewQueues(t *testing.T) {
 			c.create(fmt.Sprint("vhost.shop.q", i))
 		}
 		var uses limit.Uses
-		p.a.NoteLimits(&uses)
+		p.a.NoteLimits(t.Context(), &uses)
 		require.Greater(t, uses[limit.QueueMemory].Part(), 0.9)
-		require.Contains(t, uses[limit.QueueMemory].Of, "vhost office")
+		require.Contains(t, uses[limit.QueueMemory].By, "vhost office")
 	})
 }
 

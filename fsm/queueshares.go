@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -172,8 +173,11 @@ func (h *queueShares) describe(key shareKey) string {
 	return "user " + key.user + " has " + api.Count(int(sum.pairs), what) + " in " + where
 }
 
-func (s *view) LargestShare() string {
-	h, shard := &s.shares, s.layout.NameOf(s.group)
+func (s *view) NoteLargestShare(all *limit.Uses, k limit.Kind) {
+	h := &s.shares
+	if !all[k].High() {
+		return
+	}
 	var largest shareKey
 	var most int64
 	for key, sum := range h.byKey {
@@ -182,10 +186,7 @@ func (s *view) LargestShare() string {
 			largest, most = key, weight
 		}
 	}
-	if most == 0 {
-		return shard
-	}
-	text := shard + ", where " + h.describe(largest)
+	text := h.describe(largest)
 	left := 256 // a leak is among the newest queues, and its names tell the program
 	s.queues.Reverse(func(_ uint64, q *queue) bool {
 		if q.source == 0 && shareKeyOf(q.creator, q.name, q.inShare.temporary) == largest {
@@ -195,7 +196,7 @@ func (s *view) LargestShare() string {
 		left--
 		return left > 0
 	})
-	return text
+	all.NoteShare(k, s.layout.NameOf(s.group), text, int(most))
 }
 
 // checkShares checks the sums, which hold between entries.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -47,7 +48,9 @@ func TestLeakedQueuesStopOnlyTheirUserAndVhost(t *testing.T) {
 	created, last := d.leak("ann", "vhost.office.tmp-%03d", smallRoom)
 	require.Equal(t, 200*16/17, created)
 	require.Equal(t, "user ann has 188 queues in vhost office, and memory is short: delete unused queues, or raise --memory-limit", last.Detail)
-	require.Contains(t, d.s.LargestShare(), "user ann has 188 queues in vhost office, such as vhost.office.tmp-187")
+	uses := limit.Uses{limit.Queues: {Used: 8, Max: 10, Of: d.s.layout.NameOf(1)}}
+	d.s.NoteLimits(&uses)
+	require.Contains(t, uses[limit.Queues].By, "user ann has 188 queues in vhost office, such as vhost.office.tmp-187")
 
 	definitions, err := d.s.CopyDefinitions()
 	require.NoError(t, err)

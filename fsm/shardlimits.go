@@ -20,7 +20,7 @@ func (s *view) NoteLimits(all *limit.Uses) {
 	// So at least detached minus holders sessions can be evicted.
 	note(limit.Sessions, s.sessions.Len()-max(0, s.detached.Len()-holders), api.MaxSessions)
 	note(limit.Takes, s.takes, s.bounds.Takes)
-	limit.Note(all, limit.Queues, s.queues.Len(), api.MaxQueues, s.LargestShare())
+	note(limit.Queues, s.queues.Len(), api.MaxQueues)
 	note(limit.Topics, s.topics.Len(), api.MaxTopics)
 	exchanges, bindings := s.exchanges.Len()
 	note(limit.Exchanges, exchanges, s.bounds.Exchanges)
@@ -35,10 +35,11 @@ func (s *view) NoteLimits(all *limit.Uses) {
 // shareSamples is how many bindings or schedules stand for all, because a scan would hold up the shard.
 const shareSamples = 256
 
-// noteShares notes the user with the most sessions, the exchange with the most bindings, and the target with
-// the most schedules.
+// noteShares notes the users with the most queues and sessions, the exchange with the most bindings, and the
+// target with the most schedules.
 func (s *view) noteShares(all *limit.Uses) {
 	shard := s.layout.NameOf(s.group)
+	s.NoteLargestShare(all, limit.Queues)
 	if all[limit.Sessions].High() {
 		for principal, n := range s.sessionCounts {
 			all.NoteShare(limit.Sessions, shard, cmp.Or(principal, access.AnonymousUser), n)
