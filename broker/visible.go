@@ -106,6 +106,8 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		})
 	case transport.QueryExplain:
 		return editedReply(ctx, qs, &q, r.hideReasons)
+	case transport.QueryCluster:
+		return editedReply(ctx, qs, &q, r.hideHeld)
 	case transport.QueryBrowse:
 		return editedReply(ctx, qs, &q, r.hideDeaths)
 	case transport.QueryTrace:
@@ -262,6 +264,7 @@ var namedAfter = map[string]string{
 	api.ExplainTopicRefuses: "required subscription ", api.ExplainLimit: "by topic ",
 	api.ExplainTargetMissing: "the target ", api.ExplainTargetFull: "the target ", api.ExplainTargetAlarm: "the target ",
 	api.ExplainTargetDenied: "the target ", api.ExplainTargetTooSmall: "the target ", api.ExplainTargetTaken: "the target ",
+	api.ExplainTargetHeld: "the target ", api.ExplainSiblingHeld: "the held queue ",
 }
 
 // hideReasons hides the names of other queues, topics and exchanges in an explanation.

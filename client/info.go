@@ -262,6 +262,9 @@ type GroupInfo struct {
 
 	Shard string // its name; "" in a cluster without further shards
 	Fault string // why this is not the status from the shard's leader, or ""
+
+	// Held has the largest queues whose publishers had to wait in the last minute. Only the leader knows them.
+	Held []api.HeldQueue
 }
 
 // MemberInfo describes a replica of a group.
@@ -292,7 +295,7 @@ func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
 			FailureTolerance: g.FailureTolerance(), Voters: voters, HealthyVoters: healthy,
 			// A node that reports no machine version has the first one.
 			MachineVersion: max(1, int(g.MachineVersion)), VersionNote: g.VersionNote,
-			Shard: g.Shard, Fault: g.Fault,
+			Shard: g.Shard, Fault: g.Fault, Held: g.Held,
 		}
 		// The members' health counts only if the leader has reported it.
 		if g.Leader == "" || g.Fault != "" {

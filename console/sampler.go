@@ -137,7 +137,7 @@ func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
 	if was := s.queue(q.Name); was != nil && was.Incarnation == q.Incarnation {
 		q.In, q.Out, q.Left, q.Rated, q.Stuck, q.HeldUp, q.Looping = was.In, was.Out, was.Left, was.Rated, was.Stuck, was.HeldUp, was.Looping
-		q.Failing = was.Failing
+		q.Failing, q.PublishersWait = was.Failing, was.PublishersWait
 	}
 	return q
 }

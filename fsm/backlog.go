@@ -70,6 +70,14 @@ func (s *view) cannotGrow(q *queue) bool {
 	return q.readyCause(more) != api.CauseNone && q.asideBytes <= q.readyBytes() && (q.rules().RefuseWhenFull || deletes)
 }
 
+func (s *view) Backlog(queueID uint64) Backlog {
+	q, ok := s.queues.Get(queueID)
+	if !ok || s.cannotGrow(q) {
+		return Backlog{}
+	}
+	return s.backlogOf(q)
+}
+
 // largestHeld returns the largest of some queues that is held. size returns the backlog by which a queue is judged.
 func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Backlog) (held HeldQueue) {
 	for _, id := range queues {

@@ -32,8 +32,8 @@ type statusRequest struct {
 type admin struct {
 	node *cluster.Node
 
-	// alarms lists a group's alarms and warnings on this node. Required.
-	alarms func(group uint32) (alarms, warnings []string)
+	// addProblems adds a group's alarms, warnings and held queues on this node. Required.
+	addProblems func(*transport.GroupStatus)
 }
 
 // Status returns the status of all shards as their leaders report it, or with stale as this
@@ -160,8 +160,7 @@ func (a admin) planned(l *layout.Layout, s *layout.Shard) transport.GroupStatus 
 func (a admin) status() transport.ClusterInfo {
 	info := a.node.Status()
 	for i := range info.Groups {
-		g := &info.Groups[i]
-		g.Alarms, g.Warnings = a.alarms(g.Group)
+		a.addProblems(&info.Groups[i])
 	}
 	return info
 }

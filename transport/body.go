@@ -385,6 +385,8 @@ type GroupStatus struct {
 	Warnings []string // reasons why another node should lead, although no publishes are refused: slow_disk, open_files
 	Shard    string   // name of the shard; "" in a cluster without further shards
 	Fault    string   // why this is not the status from the leader, in a cluster with shards; or ""
+
+	Held []api.HeldQueue // the largest held queues; only the leader knows them
 }
 
 // Voters returns the number of voters, and how many of them are healthy.

@@ -151,7 +151,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 		ShardList{}, ShardInfo{}, ReplicaWait{}, PlacedNode{}, ShardChange{}, ReplicaChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
-		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{}, api.NodeUsage{}, api.Taker{},
+		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{}, api.NodeUsage{}, api.HeldQueue{}, api.Remedy{}, api.Taker{},
 		api.Label{}, api.OptionsChange{}, api.QueueRules{}, api.Limit{}, api.DeadLetterRoute{},
 		api.Exchange{}, api.ExchangeInfo{}, api.Binding{}, api.BindingInfo{},
 		api.Timing{}, api.ScheduleInfo{}, api.DropInfo{},

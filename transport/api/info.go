@@ -1,6 +1,9 @@
 package api
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // QueueInfo has the settings and the statistics of a queue.
 type QueueInfo struct {
@@ -200,6 +203,31 @@ type NodeWarning struct {
 	Kind    string // open, certificate_expires, reload_failed; later versions can add more
 	Problem string
 	Remedy  string `body:"required"`
+}
+
+// HeldQueue is a queue whose publishers had to wait in the last minute, because it is too large for the free
+// disk space or memory. One with only the Name HiddenName stands for all on which the user has no right.
+type HeldQueue struct {
+	Name     string
+	AMQPName string   // as in QueueInfo
+	Detail   string   // sentences with the cause, and the queue's size, dead letters and consumers
+	Remedies []Remedy `body:"required"` // those that lose nothing are first
+}
+
+// Remedy is one way to solve a problem.
+type Remedy struct {
+	Text    string
+	Command string // a line for a shell, or ""
+	Loss    string `body:"required"` // what the command deletes, or ""
+}
+
+// Lines returns the remedy for a terminal. The command has a line of its own, so that it can be pasted.
+func (r Remedy) Lines() []string {
+	lines := []string{strings.TrimSpace(r.Text + " " + r.Loss)}
+	if r.Command != "" {
+		lines = append(lines, "  "+r.Command)
+	}
+	return lines
 }
 
 // NodeUsage is a node's use of its machine. A value is 0 if the system does not report it. Nodes

@@ -134,7 +134,7 @@ func heldText(q fsm.HeldQueue) string {
 	if q.Cause == api.CauseMemory {
 		resource = "memory"
 	}
-	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume, purge or limit it", q.Name, resource)
+	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume it, or see ferry explain", q.Name, resource)
 }
 
 // HoldsLetters returns the name of one of the queues for which a dead letter must wait, or "". A letter that
@@ -194,7 +194,7 @@ func (h *heldQueues) note(held fsm.HeldQueue, colleague bool, now int64) (logs b
 
 func (d *Dispatcher) noteHeld(q fsm.HeldQueue, colleague bool) {
 	if d.held.note(q, colleague, d.node.o.Now()) {
-		d.node.o.Logger.Warn("a large queue is held, and its publishers wait: consume, purge or limit it",
+		d.node.o.Logger.Warn("a large queue is held, and its publishers wait: consume it, or see ferry explain",
 			"group", d.id, "queue", q.Name, "cause", q.Cause.String(), "bytes", q.Backlog.Bytes, "message_memory", q.Backlog.Memory)
 	}
 }

@@ -267,6 +267,14 @@ groups:
         annotations:
           summary: "{{ $value }} dead letters in {{ $labels.queue }}"
 
+      # The metric lasts up to a minute after the last publish that had to wait.
+      - alert: FerryQueueHeld
+        expr: max by (job, group, queue) (ferry_queue_held) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.queue }} is too large, so its publishers wait: `ferry explain` prints the remedies"
+
       - alert: FerryRequeueLoop
         expr: max by (job, group, queue) (ferry_queue_requeue_loop) == 1
         for: 2m

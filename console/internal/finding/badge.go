@@ -14,6 +14,9 @@ func (f Finding) Queue() string { return f.queue }
 
 // Badge returns a word or two for a queue with this finding. A bad state of the queue comes first, because it names the cause.
 func (f Finding) Badge(q status.Queue) status.State {
+	if q.PublishersWait { // this harms other services, whatever the cause is
+		return status.PublishersWait
+	}
 	if s := q.State(); s != status.Works && s != status.Empty {
 		return s
 	}

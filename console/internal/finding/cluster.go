@@ -5,11 +5,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 var harmOf = map[health.Severity]Harm{health.Critical: Critical, health.Degraded: Degraded, health.Notice: Notice}
@@ -23,6 +25,9 @@ func OfCluster(c status.Cluster) (all []Finding) {
 	problems := health.Cluster(c).Problems()
 	slices.SortStableFunc(problems, func(a, b health.Problem) int { return cmp.Compare(a.Node, b.Node) }) // shards first
 	for _, p := range problems {
+		if p.Queue != "" && p.Queue != api.HiddenName {
+			continue // see heldQueues
+		}
 		title := visible.Lines(p.Title)
 		f := Finding{Harm: harmOf[p.Severity], Key: p.Kind + " " + p.Shard + p.ServerID, Title: strings.ToUpper(title[:1]) + title[1:],
 			Detail: visible.Lines(p.Detail), Remedy: p.Remedy, Command: cmp.Or(p.Command, remedy.Ferry("cluster status")), Link: clusterPage}
@@ -35,7 +40,32 @@ func OfCluster(c status.Cluster) (all []Finding) {
 		}
 		all = append(all, f)
 	}
+	return append(all, heldQueues(c)...)
+}
+
+var held = kind{api.ExplainHeld, "queues are held, so their publishers wait"}
+
+// heldQueues returns the held queues that the user may see, with the names that pages give them.
+func heldQueues(c status.Cluster) (all []Finding) {
+	for _, g := range c.Groups {
+		for _, h := range g.Held {
+			if h.Name != api.HiddenName {
+				f := about(status.Queue{QueueInfo: &client.QueueInfo{Name: h.Name, AMQPName: h.AMQPName}}, Blocked, held, 0)
+				f.Title, f.Detail, f.Remedies = f.subject+" is held, so its publishers wait", h.Detail, h.Remedies
+				all = append(all, f)
+			}
+		}
+	}
 	return all
+}
+
+// markHeld sets PublishersWait in the queues of a sample.
+func markHeld(s *Sample) {
+	for _, f := range heldQueues(s.Cluster) {
+		if q := status.Find(s.Queues, f.queue); q != nil {
+			q.PublishersWait = true
+		}
+	}
 }
 
 // OfShards returns the problems for the page of the shards.

@@ -56,9 +56,10 @@ type Finder struct {
 }
 
 // Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
-// It sets Stuck, Looping and HeldUp in the queues of the sample.
+// It sets Stuck, Looping, HeldUp and PublishersWait in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
+	markHeld(s)
 	f.redeliveries = f.redeliveries.next(s)
 	consumers := markStuck(s, f.consumers.run(func() []Finding { return ofConsumers(ctx, conn, s) }))
 	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s),

@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Harm ranks findings. The worst is the lowest.
@@ -20,6 +21,7 @@ type Harm int
 const (
 	Critical Harm = iota // the cluster or a shard has stopped, or is one failure away from it
 	Lost                 // messages are missed, dropped or not published
+	Blocked              // the publishers of a held queue wait
 	Dead                 // messages have failed for good
 	Full                 // a queue refuses or drops messages, or soon will
 	Degraded             // a node, shard or consumer is not well
@@ -31,6 +33,7 @@ const (
 var harms = [...]status.State{
 	Critical: {Text: "critical", Class: status.Urgent},
 	Lost:     {Text: "lost", Class: status.Urgent},
+	Blocked:  {Text: "blocked", Class: status.Urgent},
 	Dead:     {Text: "dead", Class: status.Blocked},
 	Full:     {Text: "full", Class: status.Blocked},
 	Degraded: {Text: "degraded", Class: status.Blocked},
@@ -52,6 +55,8 @@ type Finding struct {
 	Remedy  string
 	Command *remedy.Command // the page adds what it destroys
 	Link    string          // the page with more, relative to the console
+
+	Remedies []api.Remedy // several choices, in place of Remedy and Command
 
 	// A finding that stands for several equal ones has the worst of them, and the number of the others.
 	Members []Finding

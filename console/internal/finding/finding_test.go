@@ -308,3 +308,18 @@ func TestFailingConsumerIsAFindingWhileItsQueueFlows(t *testing.T) {
 		require.False(t, s.Queues[0].Stuck, name)
 	}
 }
+
+func TestAHeldQueueComesBeforeItsCauseAndMarksTheFlow(t *testing.T) {
+	s := sampleOf(start, client.QueueInfo{Name: "vhost.shop.reports", Ready: 9})
+	remedies := []api.Remedy{{Text: "Start consumers."}}
+	s.Cluster.Confirmed = true
+	s.Cluster.Groups = []client.GroupInfo{{Leader: "n1", Held: []api.HeldQueue{{Name: "vhost.shop.reports", Remedies: remedies}, {Name: api.HiddenName}}}}
+	all := find(t, new(Finder), nil, s)
+	require.Len(t, all, 3)
+	require.Equal(t, "“reports” in vhost “shop” is held, so its publishers wait", all[0].Title)
+	require.Equal(t, remedies, all[0].Remedies)
+	require.Equal(t, s.Queues[0].Name, all[0].Queue())
+	require.Equal(t, status.PublishersWait, all[0].Badge(s.Queues[0]))
+	require.Contains(t, all[1].Title, "A queue that you may not see is held")
+	require.Equal(t, "no consumer", all[2].Aside)
+}

@@ -42,7 +42,7 @@ var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainAwaitsRetry, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
 	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
-	api.ExplainConsumerBreaker, api.ExplainKeepsOverflow, api.ExplainLimit,
+	api.ExplainConsumerBreaker, api.ExplainKeepsOverflow, api.ExplainLimit, api.ExplainHeld, api.ExplainSiblingHeld,
 })
 
 const noLook = "Ask a user with the right look on this queue, who sees more."
@@ -142,7 +142,7 @@ func unexplained(q status.Queue, mayLook bool) (all []Finding) {
 
 // targetFaults are the reasons why dead letters cannot be moved to their target.
 var targetFaults = []string{api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall,
-	api.ExplainTargetTaken, api.ExplainTargetAlarm}
+	api.ExplainTargetTaken, api.ExplainTargetAlarm, api.ExplainTargetHeld}
 
 // unforwardedLetters returns the queues whose dead letters cannot be moved to their targets.
 func unforwardedLetters(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {

@@ -30,18 +30,19 @@ const (
 
 // The states of a queue.
 var (
-	Paused       = State{"paused", Blocked}
-	BreakerOpen  = State{"breaker open", Blocked}
-	HalfOpen     = State{"breaker half-open", Notice}
-	GroupsParked = State{"groups parked", Blocked}
-	NoConsumer   = State{"no consumer", Blocked}
-	HasLetters   = State{"dead letters", Blocked}
-	Stuck        = State{"consumer stuck", Blocked}
-	Looping      = State{"requeue loop", Blocked}
-	HeldUp       = State{"held up", Notice}
-	Stopped      = State{"stopped", Urgent}
-	Empty        = State{"empty", ""}
-	Works        = State{"works", Good}
+	Paused         = State{"paused", Blocked}
+	BreakerOpen    = State{"breaker open", Blocked}
+	HalfOpen       = State{"breaker half-open", Notice}
+	GroupsParked   = State{"groups parked", Blocked}
+	NoConsumer     = State{"no consumer", Blocked}
+	HasLetters     = State{"dead letters", Blocked}
+	Stuck          = State{"consumer stuck", Blocked}
+	Looping        = State{"requeue loop", Blocked}
+	HeldUp         = State{"held up", Notice}
+	PublishersWait = State{"publishers wait", Urgent}
+	Stopped        = State{"stopped", Urgent}
+	Empty          = State{"empty", ""}
+	Works          = State{"works", Good}
 )
 
 // Probes says why a consumer gets only probes and when it gets the next one, in a sentence that is safe to show.
@@ -65,6 +66,8 @@ type Queue struct {
 	Stuck   bool          // a consumer has held one of its messages for long
 	Looping bool          // its messages keep returning without backoff
 	HeldUp  bool          // it delivers nothing, for a reason that its counts do not show
+
+	PublishersWait bool // the leader reports it as a held queue
 }
 
 // Find returns the queue with a name in a list that is sorted by name, or nil.
@@ -140,6 +143,8 @@ func (q Queue) State() State {
 		return Stopped
 	case q.Stuck && q.Leased > 0:
 		return Stuck
+	case q.PublishersWait:
+		return PublishersWait
 	case q.Breaker.State == client.BreakerHalfOpen && q.Backlog() > 0: // it can last for ever, so it must hide no other cause
 		return HalfOpen
 	case q.HeldUp && q.Ready+q.Parked > 0:

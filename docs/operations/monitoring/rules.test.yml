@@ -328,6 +328,19 @@ tests:
             exp_annotations: {summary: "pay has a requeue loop: `ferry explain` prints the command that ends it"}
       - {eval_time: 4m, alertname: FerryRequeueLoop, exp_alerts: []}
 
+  - name: a queue that is held through a failover
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_held{job="ferry",instance="n1",group="0",queue="reports"}', values: '1 1 stale'}
+      - {series: 'ferry_queue_held{job="ferry",instance="n2",group="0",queue="reports"}', values: '_ _ 1 stale'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FerryQueueHeld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ferry, group: "0", queue: reports}
+            exp_annotations: {summary: "reports is too large, so its publishers wait: `ferry explain` prints the remedies"}
+      - {eval_time: 3m, alertname: FerryQueueHeld, exp_alerts: []}
+
   - name: limits of ready messages
     interval: 1m
     input_series:

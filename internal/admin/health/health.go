@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Cluster has the reports of the nodes.
@@ -84,18 +85,21 @@ func (c Cluster) Healthy() bool {
 // Problem is a problem of a node or shard, with its remedy.
 type Problem struct {
 	Severity Severity
-	Kind     string // unique for its node or shard
+	Kind     string // unique for its node, shard or queue
 
 	Node, ServerID string // "" for a problem of a shard
 	Shard          string // "" for a problem of a node
+	Queue          string // the native name of a held queue, or ""
 
 	Title   string // begins in lower case, and has no full stop
 	Detail  string
 	Remedy  string
 	Command *remedy.Command // that Remedy speaks of, or nil
+
+	Remedies []api.Remedy // the choices for a held queue, in place of Remedy
 }
 
-// String returns the problem on one line, with its command and what that loses.
+// String returns the problem on one line, with its command and what that loses. It leaves out Remedies.
 func (p Problem) String() string {
 	if p.Command == nil {
 		return sentences(p.Title+".", p.Detail, p.Remedy)

@@ -168,7 +168,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 		all[0].Severity, all[0].Detail = Critical, "If one more node fails, "+fragile+" may stop."
 	}
 	if n.Usage.DiskFull {
-		add(Degraded, "disk_full", "has a full disk", "Let consumers drain the queues, free space outside the data directory, or make the disk larger.", nil)
+		add(Degraded, "disk_full", "has a full disk", moreDisk, nil)
 	}
 	held := those(c.Layout.Shards, func(s client.ShardInfo) bool { return slices.Contains(listed(s), n.Name) })
 	switch {

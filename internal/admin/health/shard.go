@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -94,7 +95,7 @@ func (c Cluster) shardProblems(s Shard, nodes []Node) []Problem {
 	all := []Problem{c.stateProblem(s, nodes)}
 	ofFollower := !c.Confirmed && s.Leader != c.Node && slices.ContainsFunc(s.Status.Members, func(m client.MemberInfo) bool { return m.Node == c.Node })
 	if s.Led() && !ofFollower { // only the alarms of a leader refuse publishes
-		all = append(all, alarmProblems(s)...)
+		all = slices.Concat(all, alarmProblems(s), heldProblems(s))
 	}
 	if s.Led() && c.mainIsLed() { // otherwise no replica can move
 		all = append(all, countProblem(s, nodes), zoneProblem(s, nodes))
@@ -216,11 +217,16 @@ func withLost(command *remedy.Command, nodes []string) *remedy.Command {
 	return command.Flag("--lost", strings.Join(nodes, ","))
 }
 
+const (
+	moreDisk = "Free space outside the data directory, make the disk larger, or restart with a lower --disk-low."
+	orShrink = "Or purge a large queue, which deletes its messages permanently. Acks still free space, but workers that publish before they ack wait too."
+)
+
 // What an alarm or a warning of a leader means, and what to do.
 var alarms = map[string][2]string{
-	api.ExplainBacklog:   {"there are too many messages for the memory, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
-	api.ExplainMemory:    {"the memory is nearly full, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
-	api.ExplainDisk:      {"the disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data directory. Acks are still accepted."},
+	api.ExplainBacklog:   {"there are too many messages for the memory, so publishes are refused", "Start the nodes with a higher --memory-limit. " + orShrink},
+	api.ExplainMemory:    {"the memory is nearly full, so publishes are refused", "Start the nodes with a higher --memory-limit. " + orShrink},
+	api.ExplainDisk:      {"the disk is nearly full, so publishes are refused", moreDisk + " " + orShrink},
 	api.ExplainLag:       {"the leader applies its log too slowly, so publishes are refused", "Look for other programs that use its CPUs."},
 	api.ExplainSnapshots: {"snapshots are not written fast enough, so publishes are refused", "Publish more slowly, or look for other programs that use the disk."},
 	WarningSlowDisk:      {"writes to the log are slow", "Look for other programs that use the disk, or move the data directory to a faster one."},
@@ -239,6 +245,23 @@ func alarmProblems(s Shard) (all []Problem) {
 		}
 		if slices.Contains(s.Status.Alarms, name) {
 			p.Severity = Critical
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// heldInFull is the number of a shard's held queues whose remedies are shown.
+const heldInFull = 3
+
+func heldProblems(s Shard) (all []Problem) {
+	for i, h := range s.Status.Held {
+		p := Problem{Severity: Degraded, Kind: api.ExplainHeld, Queue: h.Name, Detail: h.Detail, Remedies: h.Remedies,
+			Title: "queue " + vhost.Title(h.Name, h.AMQPName) + " is held, so its publishers wait"}
+		if h.Name == api.HiddenName {
+			p.Title, p.Remedy = "a queue that you may not see is held, so its publishers wait", "Ask an administrator, who sees its name."
+		} else if i >= heldInFull {
+			p.Remedies, p.Remedy, p.Command = nil, "This command prints its remedies.", remedy.Ferry("explain", h.Name)
 		}
 		all = append(all, p)
 	}

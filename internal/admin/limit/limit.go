@@ -38,6 +38,8 @@ const (
 	Dedup
 	LabelBytes
 	ShardWatches
+	BacklogDisk
+	BacklogMemory
 
 	SessionConsumers
 	SessionPrefetch
@@ -97,6 +99,8 @@ var kinds = [...]struct {
 	Dedup:            {"dedup", "IDs of one deduplication window", "raise its dedup-capacity, or shorten its dedup-window", false},
 	LabelBytes:       {"label_bytes", "for the labels, tags and arguments of a shard's queues", deleteUnused, true},
 	ShardWatches:     {"shard_watches", "polls that wait in a shard", "poll fewer queues, or add a shard", false},
+	BacklogDisk:      {"backlog_disk", "of disk space for the backlog of one queue", "add consumers to that queue, or add disk space", true},
+	BacklogMemory:    {"backlog_memory", "of memory for the backlog of one queue", "add consumers to that queue, or raise --memory-limit", true},
 
 	SessionConsumers: {"connection_consumers", "consumers of one connection", "cancel unused consumers, or use more connections", false},
 	SessionPrefetch:  {"connection_prefetch", "messages of prefetch of one connection", "set a lower prefetch, or use more connections", false},

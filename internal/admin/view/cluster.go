@@ -17,13 +17,24 @@ type Cluster struct {
 	Shards []Shard `json:"shards,omitempty"`
 }
 
-// Problem is a problem of a node or shard. Its text has the remedy.
+// Problem is a problem of a node or shard. Its text has the remedy, unless there are several.
 type Problem struct {
 	Severity string `json:"severity"` // critical, degraded or notice
 	Kind     string `json:"kind"`
 	Node     string `json:"node,omitempty"`
 	Shard    string `json:"shard,omitempty"`
 	Text     string `json:"text"`
+
+	// Only for a held queue:
+	Queue    string   `json:"queue,omitempty"`
+	Remedies []Remedy `json:"remedies,omitempty"`
+}
+
+// Remedy is one way to solve a problem.
+type Remedy struct {
+	Text    string `json:"text"`
+	Command string `json:"command,omitempty"`
+	Loss    string `json:"loss,omitempty"` // what the command deletes
 }
 
 // NodeWarning is a problem of a node, with its remedy.

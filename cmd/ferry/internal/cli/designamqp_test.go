@@ -17,12 +17,18 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
 
-// paste runs a command at a node, with the words that a shell makes of it.
-func paste(t *testing.T, n *amqptest.Node, command string) {
+// throughShell returns the arguments that a shell makes of a command.
+func throughShell(t *testing.T, command string) []string {
 	t.Helper()
 	words, err := exec.CommandContext(t.Context(), "sh", "-c", `ferry() { printf '%s\n' "$@"; }; `+command).Output()
 	require.NoError(t, err, command)
-	r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL, "FERRY_TIMEOUT": patience}, "", strings.Split(strings.TrimSpace(string(words)), "\n")...)
+	return strings.Split(strings.TrimSpace(string(words)), "\n")
+}
+
+// paste runs a command at a node.
+func paste(t *testing.T, n *amqptest.Node, command string) {
+	t.Helper()
+	r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL, "FERRY_TIMEOUT": patience}, "", throughShell(t, command)...)
 	require.Equal(t, ExitOK, r.code, "%s: %s", command, r.err)
 	require.NotContains(t, r.err, "Warning", command)
 }

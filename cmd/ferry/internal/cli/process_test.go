@@ -224,38 +224,23 @@ func TestBacklogFitsIntoMemory(t *testing.T) {
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())
 }
 
-// A node refuses publishes when the queues have too many messages for its memory, although their
+// A node holds a queue that has too many messages for its memory, although their
 // bodies are on disk. Consumers go on, and publishes too when the backlog is smaller.
 func TestTooManyMessagesForTheMemory(t *testing.T) {
 	t.Parallel()
 	o, p, check := smallNode(t, "--trace-events", "0")
-	conn, err := client.Dial(t.Context(), o.url)
+	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
 	defer conn.Close()
-	alarms := func() []string {
-		info, err := conn.Cluster(t.Context())
-		require.NoError(t, err)
-		return info.Groups[0].Alarms
-	}
-	published := 0
-	for batch := make([]client.Message, 1000); len(alarms()) == 0; published += len(batch) {
-		for i := range batch { // a message group takes more memory than its messages, so that few are enough
-			batch[i].GroupKey = strconv.Itoa(published + i)
-		}
-		results, err := conn.PublishBatch(t.Context(), "q", batch)
-		require.NoError(t, err)
-		for _, r := range results {
-			require.NoError(t, r.Err)
-		}
-	}
+	finish := publishUntilHeld(t, conn, "q")
 	check()
-	require.Equal(t, []string{"backlog"}, alarms())
-	refusedUntilTimeout(t, o.url, "too many messages for the node's memory; let consumers drain them, or raise --memory-limit",
-		"x", "publish", "q", "--timeout", "500ms")
-	require.Contains(t, o.ferry(t, "", "explain", "q").out, "too many messages for the node's memory")
+	refusedUntilTimeout(t, o.url, "queue q is held", "x", "publish", "q", "--timeout", "500ms")
+	require.Contains(t, o.ferry(t, "", "explain", "q").out, "too large for the memory")
+	q, err := conn.Queue(t.Context(), "q")
+	require.NoError(t, err)
 
-	require.Equal(t, ExitOK, o.ferry(t, "", "consume", "q", "--count", strconv.Itoa(published/6)).code)
-	require.Empty(t, alarms())
+	require.Equal(t, ExitOK, o.ferry(t, "", "consume", "q", "--count", strconv.FormatUint(q.Ready/6, 10)).code)
+	finish()
 	require.Equal(t, ExitOK, o.ferry(t, "x", "publish", "q").code)
 	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())

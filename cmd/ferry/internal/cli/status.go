@@ -61,7 +61,11 @@ func (a *app) printStatus(c health.Cluster) error {
 		v := view.ClusterOf(c.ClusterInfo)
 		v.Unapplied, v.Nodes, v.Shards = a.unapplied, view.NodesOf(c.Layout, c.ClusterInfo), view.ShardsOf(c.Layout.Shards)
 		for _, p := range problems {
-			v.Problems = append(v.Problems, view.Problem{Severity: string(p.Severity), Kind: p.Kind, Node: p.Node, Shard: p.Shard, Text: p.String()})
+			w := view.Problem{Severity: string(p.Severity), Kind: p.Kind, Node: p.Node, Shard: p.Shard, Text: p.String(), Queue: p.Queue}
+			for _, r := range p.Remedies {
+				w.Remedies = append(w.Remedies, view.Remedy(r))
+			}
+			v.Problems = append(v.Problems, w)
 		}
 		return printJSON(a.Out, v)
 	}
@@ -91,6 +95,9 @@ func printProblems(b *bytes.Buffer, problems []health.Problem) {
 			label = "note"
 		}
 		fmt.Fprintf(b, "\n%s: %s\n", label, plainText(p.String()))
+		for _, r := range p.Remedies {
+			fmt.Fprintf(b, "    %s\n", indented(strings.Join(r.Lines(), "\n")))
+		}
 	}
 }
 

@@ -78,7 +78,7 @@ var (
 	littleSpace = Effect{
 		"Publishes are refused when the leader, or a node that it needs for a majority, has an almost full disk.",
 		"The node starts, and takes acks. It gets missing messages from other nodes only as far as they fit.",
-		"Free some space outside the data directory, or let consumers drain the queues.",
+		"Free some space outside the data directory, or make the disk larger.",
 	}
 	noSpace = Effect{
 		"No data is lost, but even an ack needs a little space.",

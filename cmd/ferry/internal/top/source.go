@@ -9,6 +9,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // Sample is what a cluster has answered at one time.
@@ -94,9 +96,12 @@ func nodesOf(info client.ClusterInfo) []view.TopNode {
 	return slices.SortedFunc(maps.Values(nodes), func(a, b view.TopNode) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// problemsOf returns the alarms of the leaders, which explain why nothing is published.
+// problemsOf returns the alarms of the leaders and their largest held queues, which explain why nothing is published.
 func problemsOf(info client.ClusterInfo) (problems []string) {
 	for _, g := range info.Groups {
+		if len(g.Held) > 0 {
+			problems = append(problems, "Queue "+visible.Line(vhost.Title(g.Held[0].Name, g.Held[0].AMQPName))+" is held. See `ferry cluster status`.")
+		}
 		if len(g.Alarms) == 0 {
 			continue
 		}

@@ -1,0 +1,258 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The dispatcher holds a queue that is too large for the room that is left (dispatch/hold.go). This file tells
+// the operator which queue it is, and how to free its publishers. Only the leader knows.
+//
+// A hold is neither an alarm nor a warning of the group. Those move leadership, and another leader would
+// hold the same queue.
+
+const (
+	heldListed  = 10  // queues of a shard in the status
+	heldMetrics = 100 // queues of a shard with ferry_queue_held
+	sourcesMax  = 64  // bindings of one queue that the search for its siblings follows
+)
+
+// largestHeld returns the largest held queues whose names begin with a prefix. It leaves out those that were
+// deleted, limited or well drained since their last refusal, so that no loss is advised for them.
+func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
+	all := sh.dispatcher.Held()
+	if len(all) == 0 {
+		return nil
+	}
+	disk, memory := sh.dispatcher.Rooms()
+	sh.group.View(func(s fsm.View) {
+		all = slices.DeleteFunc(all, func(h dispatch.HeldQueue) bool {
+			onDisk, inMemory := backlogUses(s.Backlog(h.ID), disk, memory)
+			return (!onDisk.High() && !inMemory.High()) || !strings.HasPrefix(h.Name, prefix)
+		})
+	})
+	return all[:min(len(all), most)]
+}
+
+// HeldQueues returns the largest held queues of a group, if this node leads it.
+func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
+	if rep := b.replicas.get(group); rep != nil {
+		for _, h := range largestHeld(rep.shard, "", heldListed) {
+			r := readHeld(b.ctx, rep.shard, h)
+			all = append(all, api.HeldQueue{Name: h.Name, AMQPName: r.queue.AMQPName, Detail: r.detail(), Remedies: r.remedies()})
+		}
+	}
+	return all
+}
+
+// hideHeld replaces the held queues on which the user has no right by one without a name or figures.
+func (r rights) hideHeld(c *transport.ClusterInfo) {
+	for i, g := range c.Groups {
+		shown := slices.DeleteFunc(g.Held, func(h api.HeldQueue) bool { return r.shown(h.Name) == hiddenName })
+		if len(shown) < len(g.Held) {
+			c.Groups[i].Held = append(shown, api.HeldQueue{Name: hiddenName})
+		}
+	}
+}
+
+// heldReasons returns why the publishers of a queue wait: it is held, or a queue that gets the same messages is.
+func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transport.ExplainReason) {
+	all := largestHeld(sh, "", math.MaxInt)
+	if len(all) == 0 {
+		return nil
+	}
+	sh.group.View(func(s fsm.View) {
+		own := sourcesOf(s, queue)
+		for _, h := range all[:min(len(all), heldListed)] {
+			if h.Name != queue && slices.ContainsFunc(sourcesOf(s, h.Name), func(x source) bool { return slices.Contains(own, x) }) {
+				reasons = append(reasons, transport.ExplainReason{Kind: api.ExplainSiblingHeld, Name: h.Name,
+					Text: "messages wait at their publishers if they also go to the held queue " + h.Name + ": consume that queue, or give it a length limit"})
+			}
+		}
+	})
+	for _, h := range all {
+		if h.Name != queue {
+			continue
+		}
+		r := readHeld(ctx, sh, h)
+		lines := []string{"the queue is held, so its publishers wait", r.detail()}
+		for _, way := range r.remedies() {
+			lines = append(lines, way.Lines()...)
+		}
+		reasons = slices.Insert(reasons, 0, transport.ExplainReason{Kind: api.ExplainHeld, Text: strings.Join(lines, loopLine)})
+	}
+	return reasons
+}
+
+// source is a topic or an exchange that can copy one message to several queues.
+type source struct {
+	topic, exchange string
+	key             string // only of a direct exchange
+}
+
+// sourcesOf returns the sources of a queue's messages, also those behind other exchanges.
+func sourcesOf(s fsm.View, queue string) (all []source) {
+	if q, _ := s.Queue(queue); q.Topic != "" {
+		return []source{{topic: q.Topic}}
+	}
+	exchanges := s.Exchanges()
+	found, _ := exchanges.To(queue, false, nil, sourcesMax)
+	for i := 0; i < len(found); i++ {
+		b := found[i].Binding
+		if found[i].Stopped {
+			continue
+		}
+		switch e, _ := exchanges.Get(b.Source); e.Exchange.Type {
+		case api.ExchangeConsistentHash: // it makes no copies
+		case api.ExchangeDirect:
+			all = append(all, source{exchange: b.Source, key: b.Key})
+		default:
+			all = append(all, source{exchange: b.Source})
+		}
+		if left := sourcesMax - len(found); left > 0 { // this also ends a circle
+			before, _ := exchanges.To(b.Source, true, nil, left)
+			found = append(found, before...)
+		}
+	}
+	return all
+}
+
+// noteBacklogs notes how near a page of queues is to being held. It returns the ID of the next queue, or 0.
+func noteBacklogs(all *limit.Uses, s fsm.View, first uint64, disk, memory budget.Room) (next uint64) {
+	page, last := s.QueueLoads(nil, first-1, queuesAtOnce)
+	for _, q := range page {
+		if !strings.HasSuffix(q.Name, api.DeadLetterSuffix) { // it counts for its queue
+			onDisk, inMemory := backlogUses(s.Backlog(q.ID), disk, memory)
+			limit.Note(all, limit.BacklogDisk, onDisk.Used, onDisk.Max, q.Name)
+			limit.Note(all, limit.BacklogMemory, inMemory.Used, inMemory.Max, q.Name)
+		}
+	}
+	if last == 0 {
+		return 0
+	}
+	return last + 1
+}
+
+// backlogUses compares a backlog with the sizes at which it is held.
+func backlogUses(b fsm.Backlog, disk, memory budget.Room) (onDisk, inMemory limit.Use) {
+	use := func(r budget.Room, bytes uint64) limit.Use {
+		size := min(int64(bytes), r.Used) // as in Room.Holds
+		return limit.Use{Used: size, Max: max(1, r.Limit(size))}
+	}
+	return use(disk, b.Bytes), use(memory, b.Memory)
+}
+
+// heldReport is a held queue as it is now, up to a minute after its last refusal.
+type heldReport struct {
+	dispatch.HeldQueue
+	queue, letters api.QueueInfo
+	version        command.Version
+	mostlyLetters  bool // its dead letters take more room than its messages
+}
+
+func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport {
+	r := &heldReport{HeldQueue: h}
+	sh.group.View(func(s fsm.View) {
+		r.queue, _ = s.Queue(h.Name)
+		r.letters, _ = s.Queue(r.queue.DeadLetter)
+		r.version = s.Version()
+		whole, dead := s.Backlog(h.ID), s.Backlog(r.letters.Incarnation)
+		r.mostlyLetters = 2*dead.Bytes > whole.Bytes
+		if h.Cause == api.CauseMemory {
+			r.mostlyLetters = 2*dead.Memory > whole.Memory
+		}
+	})
+	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
+	return r
+}
+
+func messagesIn(q *api.QueueInfo) uint64 {
+	return q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked
+}
+
+// resource returns what the queue lacks, and how to get more of it.
+func (r *heldReport) resource() (name, more string) {
+	if r.Cause == api.CauseMemory {
+		return "memory", "raise --memory-limit on all nodes"
+	}
+	return "disk space", "give the nodes more disk space"
+}
+
+func (r *heldReport) detail() string {
+	resource, _ := r.resource()
+	consumers := api.Count(r.queue.Consumers-r.queue.ConsumersDetached, "consumer")
+	if r.queue.Polled {
+		consumers += ", and clients poll it"
+	}
+	return fmt.Sprintf("It is too large for the %s that is left. It has %s (%s), %s (%s) and %s.", resource,
+		api.Count(messagesIn(&r.queue), "message"), bytesize.Bytes(r.queue.Bytes).Rounded(),
+		api.Count(messagesIn(&r.letters), "dead letter"), bytesize.Bytes(r.letters.Bytes).Rounded(), consumers)
+}
+
+// remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
+func (r *heldReport) remedies() (all []api.Remedy) {
+	if r.Colleague {
+		all = append(all, api.Remedy{Text: "A publisher with the user and host of a worker waits too. " +
+			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers."})
+	}
+	_, more := r.resource()
+	consumers := remedy.Ferry("consumer list", r.Name)
+	switch {
+	case r.mostlyLetters:
+		return append(all, r.offer("Handle its dead letters, or "+more+".", remedy.Ferry("dlq list", r.Name), ""),
+			r.offer("Or give up its dead letters.", remedy.Ferry("queue purge", r.letters.Name), ""))
+	case 2*r.queue.Leased > messagesIn(&r.queue):
+		return append(all, r.offer("Let its consumers ack their messages, or "+more+".", consumers, ""))
+	case r.queue.Paused:
+		all = append(all, r.offer("Resume the queue, or "+more+".", remedy.Ferry("queue resume", r.Name), ""))
+	default:
+		all = append(all, r.offer("Start or add consumers, or "+more+".", consumers, ""))
+	}
+	return append(all, r.lengthLimit(), r.offer("Or give up its backlog.", remedy.Ferry("queue purge", r.Name), ""))
+}
+
+// lengthLimit returns a limit at which the queue deletes messages. Overflow that becomes dead letters would
+// free no room. It changes the one queue, because a policy could displace another one, or lose to it.
+func (r *heldReport) lengthLimit() api.Remedy {
+	const text = "If it is a dead subscriber of a fanout or topic, a length limit frees its publishers."
+	q, rules, update := &r.queue, r.queue.Rules.OrNone(), remedy.Ferry("queue update", r.Name)
+	half := max(1, messagesIn(q)/2)
+	length := strconv.FormatUint(half, 10)
+	keepsOverflow := q.Topic != "" || q.DeadLetterTarget != "" || rules.DeadLetterRoute.Set || (!rules.DropDeadLetters && !r.version.KnowsKeepRejected())
+	switch {
+	case q.Required: // no limit lets it miss a message
+		return r.offer("If its subscriber is gone for good, end this required subscription.", remedy.Ferry("queue delete", r.Name), "")
+	case keepsOverflow || q.Ready < half+half/2: // --max-ready counts only ready messages
+		return r.offer(text, update.Flag("--max-messages", length).Flag("--overflow", "drop-new"),
+			"New messages for this queue are lost while it has "+length+" or more.")
+	}
+	update = update.Flag("--max-ready", length).Flag("--overflow", "drop-oldest")
+	if !rules.DropDeadLetters {
+		update = update.Flag("--drop-dead-letters").Flag("--keep-rejected")
+	}
+	return r.offer(text, update, "This permanently deletes all but the newest "+length+" ready messages, now and later.")
+}
+
+// offer returns a remedy whose command names the queue as its programs do. loss is what its flags delete.
+func (r *heldReport) offer(text string, c *remedy.Command, loss string) api.Remedy {
+	original := func(native string) string {
+		return vhost.Original(native, map[string]string{vhost.NameLabel: r.queue.AMQPName})
+	}
+	return api.Remedy{Text: text, Command: c.InVhost(original).String(), Loss: cmp.Or(loss, c.Loss())}
+}
