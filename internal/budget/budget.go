@@ -43,6 +43,7 @@ type Budget struct {
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
 	heapHigh, heapFull atomic.Bool
+	queuesExcess       atomic.Int64 // see NoteQueues
 }
 
 // Options are the limits of a node.

@@ -76,6 +76,15 @@ func (r Room) Limit(size int64) int64 {
 	return max((all-r.Reserve)/(ownSizePart+1)*ownSizePart, all/(smallTimes+1))
 }
 
+// NoteQueues records the memory of the node's queues without their messages. Below the end of the heap's alarm,
+// a held backlog leaves 3/16 of the limit to them and the process. Any more lessens the room for messages.
+func (b *Budget) NoteQueues(bytes int64) {
+	const processBytes = 16 << 20
+	if b.Memory > 0 {
+		b.queuesExcess.Store(max(0, bytes-max(b.Memory/16*3-processBytes, b.Memory/16)))
+	}
+}
+
 // Mark returns the bytes of all entries that Wrote has counted. A measurement of the disk is as of a mark.
 func (s *Share) Mark() int64 { return s.written.Load() }
 
@@ -124,6 +133,7 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 			memory = Room{left, alone.Used, m.memory.Reserve}
 		}
 	}
+	memory.Free = max(0, memory.Free-s.of.queuesExcess.Load())
 	if s.of.FillDisk {
 		free = plenty
 	}

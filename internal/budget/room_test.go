@@ -57,3 +57,15 @@ func TestShardOnASharedNodeIsHeldBeforeItsShortage(t *testing.T) {
 		require.Equal(t, here, there, "a leader on another node")
 	}
 }
+
+func TestBacklogBesideLeakedQueuesIsHeldBeforeTheHeapIsFull(t *testing.T) {
+	b := New(Options{Memory: 256 * mib})
+	s := join(b, false)[0]
+	limit := func(queues int64) int64 {
+		b.NoteQueues(queues)
+		_, memory := s.Rooms(0, MemoryRoom(128*mib, 0))
+		return memory.Limit(0)
+	}
+	require.EqualValues(t, 128*mib, limit(32*mib))
+	require.InDelta(t, 52*mib, limit(110*mib), mib)
+}
