@@ -29,6 +29,7 @@ const (
 // until they hold at most half of the pool: see Client. Any goroutine may use a Pool and its accounts.
 type Pool struct {
 	limit, used atomic.Int64 // changed under mu
+	resting     atomic.Int64 // likewise
 	evictions   atomic.Int64
 
 	mu        sync.Mutex
@@ -36,7 +37,6 @@ type Pool struct {
 	queued    bool      // a waiter of the second kind has found no room, and others must not overtake it
 	finishing *Account  // may exceed the limit: see Pin
 	excess    int64     // the most by which an oversized take may have overdrawn the pool
-	resting   int64     // see Rest
 	evictable map[*Account]struct{}
 	evicting  bool // a call of evict is planned
 }
@@ -52,6 +52,9 @@ func (p *Pool) Limit() int64 { return p.limit.Load() }
 
 // Used returns the bytes that all accounts hold.
 func (p *Pool) Used() int64 { return p.used.Load() }
+
+// Resting returns the bytes that Account.Rest has marked.
+func (p *Pool) Resting() int64 { return p.resting.Load() }
 
 // Spare returns how many bytes any account could take now. It is 0 once half of the pool is used.
 func (p *Pool) Spare() int { return int(min(max(0, p.Limit()/2-p.Used()), 1<<30)) }
@@ -251,8 +254,8 @@ func (a *Account) TakeSpare(bytes, quarters int) bool {
 func (a *Account) take(bytes int64, waits bool) bool {
 	p := a.pool
 	limit, moving := p.Limit(), a.held-a.pinned
-	after := p.Used() + min(bytes, limit/4)          // so that no size waits for ever
-	after -= min(max(p.resting-limit/2, 0), limit/2) // see Rest
+	after := p.Used() + min(bytes, limit/4)            // so that no size waits for ever
+	after -= min(max(p.Resting()-limit/2, 0), limit/2) // see Rest
 	switch {
 	case a.closed:
 		return false
@@ -355,7 +358,7 @@ func (a *Account) Rest(bytes int) {
 	defer p.mu.Unlock()
 	if !a.closed {
 		a.resting += int64(bytes)
-		p.resting += int64(bytes)
+		p.resting.Add(int64(bytes))
 		p.serveWaiters()
 	}
 }
@@ -390,7 +393,7 @@ func (a *Account) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a.add(-a.held)
-	p.resting -= a.resting
+	p.resting.Add(-a.resting)
 	a.resting, a.closed = 0, true
 	delete(p.evictable, a)
 	if p.finishing == a {

@@ -15,10 +15,10 @@ import (
 )
 
 // A publish that a held queue, an alarm or a rate refuses keeps its memory until it passes. So that such publishes
-// leave half of the pool to others, further ones that would be refused too stay in their sockets: they yield.
+// leave the pool to others, further ones that would be refused too stay in their sockets: they yield.
 //
 // A hold depends on the bindings, the headers and on whether the publisher is a worker, so only the leader knows
-// which publishes it refuses. The door asks it, without the body, but only while half of the pool is used and
+// which publishes it refuses. The door asks it, without the body, but only while the pool is short and
 // the shard blocks some connection.
 
 const (
@@ -137,7 +137,7 @@ func (c *connection) displace(departed bool) {
 // single small publish, behind which acks of other channels may wait in the socket.
 func (c *connection) yields(a *budget.Account, lacks int) bool {
 	ch, pool := c.reading, a.Pool()
-	if ch == nil || pool.Spare() > lacks || (ch.transacts && ch.consumes.Load()) {
+	if ch == nil || !isShort(pool, lacks) || (ch.transacts && ch.consumes.Load()) {
 		return false
 	}
 	if a.Held()+lacks <= smallBytes && (pool.Used() < pool.Limit()/8*5 || c.channels.consumes()) {
@@ -146,6 +146,12 @@ func (c *connection) yields(a *budget.Account, lacks int) bool {
 	m := &ch.content.publish
 	cause := c.port.blocked.cause(c.principal.User, c.vhost.Map(cmp.Or(m.Exchange, m.RoutingKey)))
 	return cause == api.CauseRate || (cause != api.CauseNone && c.leaderRefuses(&ch.content))
+}
+
+// isShort reports whether a pool has no more bytes for blocked publishes. They get only a sixteenth of it, because
+// a backlog that is held for its memory leaves little room below the node's alarm.
+func isShort(p *budget.Pool, lacks int) bool {
+	return p.Spare() <= lacks || p.Resting() > p.Limit()/16
 }
 
 // question is a publish about which the leader was asked.

@@ -93,6 +93,14 @@ func TestOnlyPublishesThatTheLeaderWouldRefuseYield(t *testing.T) {
 	}
 }
 
+func TestBlockedPublishesGetLittleOfAnEmptyPool(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		s.blockWith(1)
+		s.connect(usual).write(message(1, "alarm", strings.Repeat("x", 50_000)))
+		require.Empty(s, s.happened())
+	})
+}
+
 func TestAConsumerAcksBehindASmallHeldPublish(t *testing.T) {
 	withMemory(t, 8, smallNode, func(s *scene) {
 		s.blockWith(6)
