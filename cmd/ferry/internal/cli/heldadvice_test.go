@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -37,7 +38,7 @@ func publishUntilHeld(t *testing.T, conn *client.Conn, to string) (finish func()
 		for round, left := 0, 4; left > 0 && err == nil; round++ {
 			batch := make([]client.Message, 500)
 			for i := range batch { // a message group takes more memory than its messages, so that few are enough
-				batch[i] = client.Message{Subject: "s", GroupKey: fmt.Sprintf("%060d%060d", round, i)}
+				batch[i] = client.Message{Subject: "s", GroupKey: strconv.Itoa(round*len(batch) + i)}
 			}
 			results, failed := conn.PublishBatch(ctx, to, batch)
 			if err = failed; err == nil {
