@@ -503,6 +503,10 @@ func TestShardThatFillsTheMemoryOfAFollowerIsRefusedAlone(t *testing.T) {
 	s.requireServing("on-disk")
 	_, err = s.admin.PurgeQueue(s.ctx, memoryQueueName)
 	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(s.ctx, time.Minute) // a purge frees the memory in steps
+	defer cancel()
+	_, err = s.admin.Publish(ctx, memoryQueueName, client.Message{})
+	require.NoError(t, err)
 	s.requireServing(memoryQueueName)
 	require.True(t, small.Running())
 }
