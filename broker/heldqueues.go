@@ -207,7 +207,7 @@ func (r *heldReport) detail() string {
 
 // remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
 func (r *heldReport) remedies() (all []api.Remedy) {
-	if r.Colleague {
+	if r.Colleague && r.queue.Leased > 0 { // a worker that waits has a message
 		all = append(all, api.Remedy{Text: "A publisher with the user and host of a worker waits too. " +
 			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers."})
 	}

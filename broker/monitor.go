@@ -105,20 +105,17 @@ func (m *monitor) watchPressure(ctx context.Context) {
 		if n%int(sampleFilesEvery/sampleEvery) == 0 {
 			m.sampleFiles()
 		}
-		var queueMemory int64
 		for _, rep := range m.replicas.all() {
 			status := rep.dispatcher.Status()
 			m.logBodies(rep, status.BodyBytes)
 			m.logBacklog(rep, &status)
 			m.sampleLag(rep)
 			rep.sampleQueues()
-			queueMemory += rep.queueMemory.Load()
 			// These two are no alarms, but need a regular call too: one logs dropped messages, the other notes
 			// when leases began.
 			rep.drops.sample(rep.group, m.log, m.now(), false)
 			rep.leases.sample(rep.group)
 		}
-		m.o.Budget.NoteQueues(queueMemory)
 		select {
 		case due := <-tick.C:
 			m.sampleCPUWait(time.Since(due))

@@ -43,7 +43,6 @@ type Budget struct {
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
 	heapHigh, heapFull atomic.Bool
-	queuesExcess       atomic.Int64 // see NoteQueues
 }
 
 // Options are the limits of a node.
@@ -143,6 +142,7 @@ type Share struct {
 	steady  atomic.Int64 // a time.Duration, see Steady
 
 	written             atomic.Int64 // see Mark
+	fillsHeap           atomic.Int64 // the memory of its messages at which the heap's alarm would begin
 	ownRoom, othersRoom atomic.Pointer[measured]
 }
 
@@ -151,6 +151,7 @@ type Share struct {
 func (b *Budget) NewShare(group uint32, inMemory bool, alone Sizes) *Share {
 	s := &Share{of: b, group: group, inMemory: inMemory, alone: alone}
 	s.usage.Store(&Usage{FreeDisk: plenty})
+	s.fillsHeap.Store(plenty)
 	s.ownRoom.Store(&unmeasured)
 	s.othersRoom.Store(&unmeasured)
 	s.steady.Store(int64(updateShort))

@@ -76,15 +76,6 @@ func (r Room) Limit(size int64) int64 {
 	return max((all-r.Reserve)/(ownSizePart+1)*ownSizePart, all/(smallTimes+1))
 }
 
-// NoteQueues records the memory of the node's queues without their messages. Below the end of the heap's alarm,
-// a held backlog leaves 3/16 of the limit to them and the process. Any more lessens the room for messages.
-func (b *Budget) NoteQueues(bytes int64) {
-	const processBytes = 16 << 20
-	if b.Memory > 0 {
-		b.queuesExcess.Store(max(0, bytes-max(b.Memory/16*3-processBytes, b.Memory/16)))
-	}
-}
-
 // Mark returns the bytes of all entries that Wrote has counted. A measurement of the disk is as of a mark.
 func (s *Share) Mark() int64 { return s.written.Load() }
 
@@ -133,9 +124,23 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 			memory = Room{left, alone.Used, m.memory.Reserve}
 		}
 	}
-	memory.Free = max(0, memory.Free-s.of.queuesExcess.Load())
+	memory.Free = min(memory.Free, s.heapRoom(alone.Used))
 	if s.of.FillDisk {
 		free = plenty
 	}
 	return DiskRoom(free, s.usage.Load().Stored+now-own.mark), memory
 }
+
+// heapRoom returns the room that the measured heap leaves to messages that take so much memory now. Long group
+// keys, many queues or many connections can fill the heap before the messages have reached their own limit.
+func (s *Share) heapRoom(messages int64) int64 {
+	if !s.of.weighsOnHeap(messages) {
+		return plenty
+	}
+	// The heap varies, so its last part counts a third. Producers then stop below the point where its alarm ends.
+	left := s.fillsHeap.Load() - messages
+	return max(0, left/3, left-s.of.Memory/16)
+}
+
+// weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
+func (b *Budget) weighsOnHeap(messages int64) bool { return b.Memory > 0 && messages >= b.Memory/16 }

@@ -58,14 +58,36 @@ func TestShardOnASharedNodeIsHeldBeforeItsShortage(t *testing.T) {
 	}
 }
 
-func TestBacklogBesideLeakedQueuesIsHeldBeforeTheHeapIsFull(t *testing.T) {
-	b := New(Options{Memory: 256 * mib})
+func TestBacklogIsHeldBeforeTheHeapIsFull(t *testing.T) {
+	b := New(Options{Memory: 256 * mib}) // the heap's alarm begins at 192 MiB, and ends at 176
 	s := join(b, false)[0]
-	limit := func(queues int64) int64 {
-		b.NoteQueues(queues)
-		_, memory := s.Rooms(0, MemoryRoom(128*mib, 0))
-		return memory.Limit(0)
+	holds := func(messages, live int64, who Publisher) bool {
+		s.Update(Usage{Messages: messages * mib, FreeDisk: plenty})
+		require.False(t, b.NoteHeap(live*mib, b.Memory))
+		_, memory := s.Rooms(0, MemoryRoom(128*mib, messages*mib))
+		return memory.Holds(messages*mib, who)
 	}
-	require.EqualValues(t, 128*mib, limit(32*mib))
-	require.InDelta(t, 52*mib, limit(110*mib), mib)
+	require.False(t, holds(128, 160, Producer))
+	require.True(t, holds(64, 175, Producer))
+	require.False(t, holds(64, 180, Worker))
+	require.False(t, holds(8, 191, Producer), "a small backlog is not the cause")
+}
+
+func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
+	b := New(Options{Memory: 256 * mib})
+	join(b, false)[0].Update(Usage{Messages: 128 * mib, FreeDisk: plenty})
+	blocked := b.Publishes.Open(nil)
+	fill := func() (alarm bool) {
+		for range 20 {
+			alarm = b.NoteHeap(150*mib+b.Connections.Used(), b.Memory)
+			for b.Connections.Open(nil).Take(100 << 10) {
+			}
+		}
+		return alarm
+	}
+	blocked.Rest(1)
+	require.False(t, fill())
+	require.Greater(t, b.Connections.Used(), int64(16*mib))
+	blocked.Close()
+	require.True(t, fill(), "other connections may use all memory")
 }

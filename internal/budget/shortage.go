@@ -147,10 +147,23 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		on.Store(is)
 		return is
 	}
+	var messages int64
+	for _, s := range b.all() {
+		own := s.usage.Load().Messages
+		s.fillsHeap.Store(own + limit - limit/4 - live)
+		messages += own
+	}
 	if b.Memory > 0 && !b.heapHigh.Load() {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
-		room := b.Connections.Used() + max(0, limit-limit/4-live) + b.Memory/latePart
-		b.Connections.setLimit(min(room+room/7, b.Memory/connectionsPart)) // a pool keeps its last eighth back
+		free, most := limit-limit/4-live, b.Memory/connectionsPart
+		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced an eighth earlier.
+		if b.weighsOnHeap(messages) && b.Publishes.Resting()+b.LargeIn.Resting() > 0 {
+			if free -= limit / 8; free <= 0 {
+				most = b.Connections.Limit()
+			}
+		}
+		room := b.Connections.Used() + max(0, free) + b.Memory/latePart
+		b.Connections.setLimit(min(room+room/7, most)) // a pool keeps its last eighth back
 	}
 	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
 	return full || (high && b.Replicas() <= 1)
