@@ -4,7 +4,9 @@ package store
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"io/fs"
 	"reflect"
 	"slices"
 
@@ -68,11 +70,18 @@ type walLog struct {
 // GetLog hides the deleted entries that raft-wal still finds in its newest segment. A leader sends a
 // snapshot only if its log lacks an entry. A follower that is paused because its disk is full takes no entries,
 // so it depends on that snapshot.
-func (l walLog) GetLog(index uint64, entry *raft.Log) error {
-	if first, err := l.FirstIndex(); err == nil && index < first {
-		return raft.ErrLogNotFound
+//
+// raft-wal may close a deleted segment while it is read. That is no damage, so the read is repeated.
+func (l walLog) GetLog(index uint64, entry *raft.Log) (err error) {
+	for range 3 {
+		if first, err := l.FirstIndex(); err == nil && index < first {
+			return raft.ErrLogNotFound
+		}
+		if err = l.WAL.GetLog(index, entry); !errors.Is(err, fs.ErrClosed) {
+			break
+		}
 	}
-	return l.WAL.GetLog(index, entry)
+	return err
 }
 
 // StoreLog implements raft.LogStore.
