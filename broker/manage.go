@@ -63,7 +63,7 @@ func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 		// Escapes names an operator policy whose limits the queue would lack. The state machine then does not
 		// create it.
 		x.Escapes = in.escapes(x.Queue, x.Options.Labels)
-		x.Room = in.c.b.queueRoom(in.shard) // another leader replaces it
+		x.Room = in.queueRoom()
 	}
 	return x, err
 }
@@ -176,7 +176,7 @@ func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
 		x.Options, err = in.firstOptions(m.Options)
 		// As in decodeQueueCreate, but without labels: a subscription cannot have the limits of a policy.
 		x.Escapes = in.escapes(x.Queue, nil)
-		x.Room = in.c.b.queueRoom(in.shard) // another leader replaces it
+		x.Room = in.queueRoom()
 	}
 	return x, err
 }

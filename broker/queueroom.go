@@ -12,6 +12,18 @@ import (
 // assuredPart is the part of the limit that small shares get even if other queues exceed the limit.
 const assuredPart = 16
 
+// restoreClient is the name of the connections of `ferry backup restore`, also in its releases.
+const restoreClient = "ferry backup restore"
+
+// queueRoom returns the room for a client's new queue, which another leader replaces. The queues of a backup
+// are no leak, although one user creates them all.
+func (in *intake) queueRoom() command.QueueRoom {
+	if in.c.identity.name == restoreClient && in.shard.version().SharesQueues() {
+		return command.RestoredRoom
+	}
+	return in.c.b.queueRoom(in.shard)
+}
+
 // queueRoom returns the room of a shard on this node, or zero if no limit applies.
 func (b *Broker) queueRoom(sh *shard) command.QueueRoom {
 	own := sh.local.Load()

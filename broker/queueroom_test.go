@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/transport"
@@ -45,6 +46,13 @@ func TestMemoryOfTheLeaderLimitsNewQueues(t *testing.T) {
 		require.Greater(t, uses[limit.QueueMemory].Part(), 0.9)
 		require.Contains(t, uses[limit.QueueMemory].By, "vhost office")
 	})
+}
+
+func TestRestoreAtAFollowerIsNoLeak(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		require.ErrorIs(t, s.far.CreateQueue(t.Context(), "q", client.QueueSettings{}), client.ErrTooMany)
+		require.NoError(t, s.dial(s.b, client.WithName(restoreClient)).CreateQueue(t.Context(), "q", client.QueueSettings{}))
+	}, func(o *Options) { o.QueuesLimit = 1 })
 }
 
 func TestShardsOfANodeShareItsMemoryForQueues(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
@@ -33,19 +32,18 @@ const (
 	breakerBytes = 200
 	filterBytes  = 240 // a subscription in its topic
 	filledBytes  = 960 // the collections that a queue keeps after its first message
-	copyBytes    = 900 // such a queue is also copied if it changes while a snapshot is written
 	bindingBytes = 300
 )
 
 // shareKey names a share. Many programs have the same user and vhost, so temporary queues have their own share:
-// a worker needs new ones at each start. So have the queues in which `ferry restore` records its progress.
+// a worker needs new ones at each start.
 type shareKey struct {
-	user, vhostPrefix   string
-	temporary, progress bool
+	user, vhostPrefix string
+	temporary         bool
 }
 
 func shareKeyOf(user, queue string, temporary bool) shareKey {
-	return shareKey{user, vhost.PrefixOf(queue), temporary, strings.HasPrefix(queue, "restore.") || strings.Contains(queue, ".restore.")}
+	return shareKey{user, vhost.PrefixOf(queue), temporary}
 }
 
 // footprint is what a queue and its dead-letter queue add to their share.
@@ -70,7 +68,7 @@ func (q *queue) footprint() footprint {
 	if q.settings.Breaker {
 		f.memory += breakerBytes
 	}
-	f.memory += (filledBytes + copyBytes) * uint32(min(q.sequences, 1)+min(q.dead, 1))
+	f.memory += filledBytes * uint32(min(q.sequences, 1)+min(q.dead, 1))
 	return f
 }
 
@@ -130,7 +128,7 @@ func (s *view) creatorOf(x *session) string {
 
 // checkShare returns why the shard has no room for a queue like q, or CodeOK.
 func (s *view) checkShare(q *queue, room command.QueueRoom) Result {
-	if !s.version.SharesQueues() {
+	if !s.version.SharesQueues() || room == command.RestoredRoom {
 		return Result{}
 	}
 	h, f := &s.shares, q.footprint()

@@ -62,7 +62,7 @@ func TestLeakedQueuesStopOnlyTheirUserAndVhost(t *testing.T) {
 	require.Equal(t, api.CodeOK, d.createAs("ann", "vhost.office.tmp-000"), "it exists")
 	require.Equal(t, api.CodeOK, d.createAs("ann", "vhost.shop.q"))
 	require.Equal(t, api.CodeOK, d.createAs("bob", "vhost.office.q"))
-	require.Equal(t, api.CodeOK, d.createAs("ann", "vhost.office.q.restore.1"))
+	d.ok(&command.QueueCreate{OpHeader: d.as("ann"), Queue: "vhost.office.restored", Room: command.RestoredRoom})
 	d.ok(&command.QueueCreate{OpHeader: d.as("ann"), Queue: "vhost.office.worker", Room: smallRoom, Options: api.QueueOptions{Rules: api.QueueRules{AutoDelete: true}}})
 
 	for i := range 6 {
@@ -170,9 +170,6 @@ func TestQueueMemoryIsNearTheHeap(t *testing.T) {
 			}
 		}
 		used := heap() - before
-		if kind == "filled" {
-			used += queues * copyBytes
-		}
 		require.InEpsilon(t, used, d.s.QueueMemory(), 0.15, kind)
 	}
 }

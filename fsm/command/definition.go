@@ -60,6 +60,9 @@ type QueueRoom struct {
 	Assured uint64 // each user and vhost gets an equal part of this, even if Bytes are used up
 }
 
+// RestoredRoom marks a queue from a backup, to which only the fixed limits of the shard apply.
+var RestoredRoom = QueueRoom{Bytes: 1<<64 - 1}
+
 // queueRoom follows the header, and is written only if it is set.
 func (f *codec) queueRoom(r *QueueRoom) {
 	if f.extended(*r != QueueRoom{}) {

@@ -127,10 +127,10 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 			p.command = command.Append(nil, x)
 		}
 	case *command.QueueCreate:
-		x.Room = d.o.QueueRoom()
+		x.Room = d.queueRoom(x.Room)
 		p.command = command.Append(nil, x)
 	case *command.Subscribe:
-		x.Room = d.o.QueueRoom()
+		x.Room = d.queueRoom(x.Room)
 		p.command = command.Append(nil, x)
 	case *command.Unread: // without a Client, it claims that the leader could not read a message
 		if x.Client == "" {
@@ -143,6 +143,14 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 		}
 	}
 	return p
+}
+
+// queueRoom returns this leader's room in place of that of the forwarding node.
+func (d *Dispatcher) queueRoom(theirs command.QueueRoom) command.QueueRoom {
+	if theirs == command.RestoredRoom {
+		return theirs
+	}
+	return d.o.QueueRoom()
 }
 
 // takeSubmit queues the commands that another node forwarded to this leader. It never waits
