@@ -31,6 +31,8 @@ const (
 	heldListed  = 10  // queues of a shard in the status
 	heldMetrics = 100 // queues of a shard with ferry_queue_held
 	sourcesMax  = 64  // bindings of one queue that the search for its siblings follows
+
+	smallPart = 16 // a queue below this part of the reserve is not the reason for a full node
 )
 
 // largestHeld returns the largest held queues whose names begin with a prefix. It leaves out those that were
@@ -139,8 +141,12 @@ func noteBacklogs(all *limit.Uses, s fsm.View, first uint64, disk, memory budget
 	for _, q := range page {
 		if !strings.HasSuffix(q.Name, api.DeadLetterSuffix) { // it counts for its queue
 			onDisk, inMemory := backlogUses(s.Backlog(q.ID), disk, memory)
-			limit.Note(all, limit.BacklogDisk, onDisk.Used, onDisk.Max, q.Name)
-			limit.Note(all, limit.BacklogMemory, inMemory.Used, inMemory.Max, q.Name)
+			if onDisk.Used >= disk.Reserve/smallPart {
+				limit.Note(all, limit.BacklogDisk, onDisk.Used, onDisk.Max, q.Name)
+			}
+			if inMemory.Used >= memory.Reserve/smallPart {
+				limit.Note(all, limit.BacklogMemory, inMemory.Used, inMemory.Max, q.Name)
+			}
 		}
 	}
 	if last == 0 {
@@ -207,18 +213,26 @@ func (r *heldReport) detail() string {
 
 // remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
 func (r *heldReport) remedies() (all []api.Remedy) {
+	if r.CrowdedOut {
+		return []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
+	}
 	if r.Colleague && r.queue.Leased > 0 { // a worker that waits has a message
 		all = append(all, api.Remedy{Text: "A publisher with the user and host of a worker waits too. " +
-			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers."})
+			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers. " +
+			"If they have one, they publish more than they consume, and need more space."})
 	}
 	_, more := r.resource()
 	consumers := remedy.Ferry("consumer list", r.Name)
 	switch {
+	case r.mostlyLetters && (r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set): // they may be retries
+		return append(all, r.offer("Its dead letters wait for their target. Free that queue, or "+more+".", remedy.Ferry("explain", r.Name), ""))
 	case r.mostlyLetters:
 		return append(all, r.offer("Handle its dead letters, or "+more+".", remedy.Ferry("dlq list", r.Name), ""),
-			r.offer("Or give up its dead letters.", remedy.Ferry("queue purge", r.letters.Name), ""))
+			r.offer("Or give up its dead letters.", remedy.Ferry("queue purge", r.letters.Name), "This permanently deletes them, and no other messages."))
 	case 2*r.queue.Leased > messagesIn(&r.queue):
 		return append(all, r.offer("Let its consumers ack their messages, or "+more+".", consumers, ""))
+	case 2*(r.queue.Scheduled+r.queue.Retrying) > messagesIn(&r.queue):
+		all = append(all, api.Remedy{Text: "Most of its messages wait for a delay or a retry. Wait for them, or " + more + "."})
 	case r.queue.Paused:
 		all = append(all, r.offer("Resume the queue, or "+more+".", remedy.Ferry("queue resume", r.Name), ""))
 	default:
@@ -242,11 +256,16 @@ func (r *heldReport) lengthLimit() api.Remedy {
 		return r.offer(text, update.Flag("--max-messages", length).Flag("--overflow", "drop-new"),
 			"New messages for this queue are lost while it has "+length+" or more.")
 	}
-	update = update.Flag("--max-ready", length).Flag("--overflow", "drop-oldest")
+	flag, kept := "--max-ready", length
+	if r.Cause == api.CauseDisk { // the older half of the messages may be small
+		length = strconv.FormatUint(max(1, q.Bytes/2>>20), 10) + "MiB"
+		flag, kept = "--max-ready-bytes", length+" of"
+	}
+	update = update.Flag(flag, length).Flag("--overflow", "drop-oldest")
 	if !rules.DropDeadLetters {
 		update = update.Flag("--drop-dead-letters").Flag("--keep-rejected")
 	}
-	return r.offer(text, update, "This permanently deletes all but the newest "+length+" ready messages, now and later.")
+	return r.offer(text, update, "This permanently deletes all but the newest "+kept+" ready messages, now and later.")
 }
 
 // offer returns a remedy whose command names the queue as its programs do. loss is what its flags delete.

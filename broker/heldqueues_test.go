@@ -104,7 +104,10 @@ func TestExplainNamesTheHeldQueueForWhichOthersWait(t *testing.T) {
 		for queue, kind := range map[string]string{"sibling": api.ExplainSiblingHeld, "q": api.ExplainTargetHeld} {
 			x := transport.ExplainReply{Reasons: []transport.ExplainReason{{Kind: kind, Name: "large", Text: s.reasons(queue)[kind]}}}
 			require.Regexp(t, "held queue large:|target large: it is held", x.Reasons[0].Text)
+			forOlderNode := []transport.ExplainReason{x.Reasons[0]}
+			hideNewReasons(forOlderNode)
 			newRights(rules, user.Name).hideReasons(&x)
+			require.Equal(t, x.Reasons, forOlderNode)
 			require.NotContains(t, x.Reasons[0].Text+x.Reasons[0].Name, "large")
 		}
 	})
@@ -114,5 +117,7 @@ func TestWorkersThatLookLikeProducersAreAdvisedASeparateUser(t *testing.T) {
 	var r heldReport
 	require.NotContains(t, r.remedies()[0].Text, "separate user")
 	r.Colleague = true
+	require.NotContains(t, r.remedies()[0].Text, "separate user", "it has no worker")
+	r.queue.Leased = 1
 	require.Contains(t, r.remedies()[0].Text, "separate user")
 }

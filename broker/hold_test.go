@@ -196,6 +196,20 @@ func TestForgottenQueueStopsOnlyItsPublishersAndWritesNothing(t *testing.T) {
 	})
 }
 
+func TestForgottenQueueIsNamedWhenItCrowdsOutASmallOne(t *testing.T) {
+	tightTest(t, []string{"reports", "photos"}, func(t *testing.T, s *tightStage) {
+		s.fillQueue("reports")
+		time.Sleep(61 * time.Second)
+		s.fillQueue("photos")
+		held := s.a.HeldQueues(0)
+		require.Len(t, held, 2)
+		require.Equal(t, "reports", held[0].Name)
+		require.Contains(t, held[0].Remedies[1].Command, map[error]string{client.ErrDisk: "--max-ready-bytes 1MiB", client.ErrMemory: "--max-ready 300"}[s.full])
+		require.Len(t, held[1].Remedies, 1)
+		require.Empty(t, held[1].Remedies[0].Loss)
+	})
+}
+
 func TestTwoHeldQueuesInARowDrainBesideTheirProducer(t *testing.T) {
 	tightTest(t, []string{"payment", "shipping", "done"}, func(t *testing.T, s *tightStage) {
 		stored := s.fill("shipping", func() error {
@@ -304,6 +318,16 @@ func TestDeadSubscriberHoldsAllCopiesUntilItHasALimit(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestQueueAtItsLengthLimitIsHeldIfItsMessagesGetLarger(t *testing.T) {
+	tightTest(t, nil, func(t *testing.T, s *tightStage) {
+		s.declare("bounded", client.QueueSettings{}, droppingAt(1000, client.QueueOptions{DropDeadLetters: true}))
+		_, err := s.far.PublishBatch(s.ctx, "bounded", make([]client.Message, 1000))
+		require.NoError(t, err)
+		s.fillQueue("bounded")
+		s.wantFlow()
+	})
 }
 
 func TestOverflowThatIsKeptHoldsItsQueue(t *testing.T) {

@@ -267,6 +267,19 @@ var namedAfter = map[string]string{
 	api.ExplainTargetHeld: "the target ", api.ExplainSiblingHeld: "the held queue ",
 }
 
+// versionHidesHeld is the machine version from which all nodes know the reasons of hideNewReasons.
+const versionHidesHeld = 7
+
+// hideNewReasons hides the names that an older node would pass on to any user.
+func hideNewReasons(all []transport.ExplainReason) {
+	for i, y := range all {
+		if y.Name != "" && (y.Kind == api.ExplainTargetHeld || y.Kind == api.ExplainSiblingHeld || y.Kind == api.ExplainLimit) {
+			before := namedAfter[y.Kind]
+			all[i].Text, all[i].Name = strings.Replace(y.Text, before+y.Name, before+hiddenName, 1), hiddenName
+		}
+	}
+}
+
 // hideReasons hides the names of other queues, topics and exchanges in an explanation.
 func (r rights) hideReasons(x *transport.ExplainReply) {
 	for i := range x.Reasons {

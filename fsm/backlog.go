@@ -17,6 +17,8 @@ import (
 type Backlog struct {
 	Bytes  uint64 // on the disk
 	Memory uint64 // beside their bodies
+
+	Replaces bool // each new message replaces an old one, so the backlog grows only if they get larger
 }
 
 // HoldRule returns the resource of which a backlog takes too much, or api.CauseNone.
@@ -32,7 +34,7 @@ type HeldQueue struct {
 
 // Client is the session of a publisher or a worker.
 type Client struct {
-	Session api.SessionID // zero for a take whose session is not known
+	Session api.SessionID
 	User    string
 	Node    string // through which it is attached
 	Shared  bool   // it stands for all requests of one user and host, as with SQS
@@ -58,24 +60,35 @@ func (s *view) backlogOf(q *queue) Backlog {
 	return b
 }
 
-// cannotGrow reports whether a queue is at a limit of its own, at which it refuses or deletes messages.
-// Messages differ in size, so a queue within 1/64 of its limit counts as being there.
-func (s *view) cannotGrow(q *queue) bool {
+// growing returns the part of a queue's backlog that new messages can enlarge. That is none at a limit of its own,
+// at which it refuses or deletes messages. These differ in size, so within 1/64 of a limit counts as being there.
+func (s *view) growing(q *queue, b Backlog) Backlog {
 	more := amount{1 + q.messageCount()/64, q.bytes/max(1, q.messageCount()) + q.bytes/64}
-	deletes := q.dropsDead(api.DeathOverflow)
-	if letters, ok := s.queues.Get(q.deadLetter); ok && q.fitsAll(more.messages, more.bytes) != api.CauseNone {
-		return q.settings.Overflow != api.OverflowDropOldest || deletes || letters.fitsAll(more.messages, more.bytes) != api.CauseNone
-	}
+	letters, hasLetters := s.queues.Get(q.deadLetter)
+	full := hasLetters && q.fitsAll(more.messages, more.bytes) != api.CauseNone
 	// A limit of ready messages does not bound a backlog of delayed ones.
-	return q.readyCause(more) != api.CauseNone && q.asideBytes <= q.readyBytes() && (q.rules().RefuseWhenFull || deletes)
+	readyFull := q.readyCause(more) != api.CauseNone && q.asideBytes <= q.readyBytes()
+	deletes := q.dropsDead(api.DeathOverflow)
+	switch {
+	case full && q.settings.Overflow != api.OverflowDropOldest, readyFull && q.rules().RefuseWhenFull:
+		return Backlog{}
+	case full && !deletes && letters.fitsAll(more.messages, more.bytes) != api.CauseNone:
+		return Backlog{}
+	case !deletes || (!full && !readyFull):
+		return b
+	case q.within(0, q.bytes+more.bytes) != api.CauseNone, !q.rules().MaxReadyBytes.Allows(q.readyBytes() + more.bytes):
+		return Backlog{}
+	}
+	b.Replaces = true
+	return b
 }
 
 func (s *view) Backlog(queueID uint64) Backlog {
 	q, ok := s.queues.Get(queueID)
-	if !ok || s.cannotGrow(q) {
+	if !ok {
 		return Backlog{}
 	}
-	return s.backlogOf(q)
+	return s.growing(q, s.backlogOf(q))
 }
 
 // largestHeld returns the largest of some queues that is held. size returns the backlog by which a queue is judged.
@@ -85,8 +98,8 @@ func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Bac
 		if !ok {
 			continue
 		}
-		cause := rule(size(q))
-		if cause == api.CauseNone || s.cannotGrow(q) {
+		cause := rule(s.growing(q, size(q)))
+		if cause == api.CauseNone {
 			continue
 		}
 		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes {
@@ -96,12 +109,24 @@ func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Bac
 	return held
 }
 
+func (s *view) LargestHeld(rule HoldRule) HeldQueue {
+	var filled []uint64
+	s.queues.Scan(func(id uint64, q *queue) bool {
+		if q.messageCount() > 0 {
+			filled = append(filled, cmp.Or(q.source, id))
+		}
+		return true
+	})
+	return s.largestHeld(filled, rule, s.backlogOf)
+}
+
 func (s *view) HeldForLetters(queues []uint64, rule HoldRule) HeldQueue {
 	return s.largestHeld(queues, rule, (*queue).ownBacklog)
 }
 
 func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (held HeldQueue, position uint32) {
 	find := targetFinder{s: s, wordsLeft: s.bounds.Words}
+	copies := 0 // Apply stores no message beyond api.MaxFanOut
 	for i := range publishes {
 		p := &publishes[i]
 		if id, ok := s.names.Get(p.Queue); ok {
@@ -111,8 +136,10 @@ func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (hel
 			position += p.Count
 			continue
 		}
-		for c := wire.NewCursor(p.Records); c.Left() > 0 && c.Err() == nil; position++ {
-			if held = s.largestHeld(find.next(p, c.Bytes()), rule, s.backlogOf); held.Cause != api.CauseNone {
+		for c := wire.NewCursor(p.Records); c.Left() > 0 && c.Err() == nil && copies <= api.MaxFanOut; position++ {
+			queues := find.next(p, c.Bytes())
+			copies += len(queues)
+			if held = s.largestHeld(queues, rule, s.backlogOf); held.Cause != api.CauseNone {
 				return held, position
 			}
 		}
@@ -176,7 +203,7 @@ func (s *view) AckedBacklog(settles []api.SettleItem) (largest Backlog) {
 	for i := range settles {
 		if q, ok := s.queues.Get(settles[i].Incarnation); ok && settles[i].Action == api.ActionAck {
 			b := s.backlogOf(q)
-			largest = Backlog{max(largest.Bytes, b.Bytes), max(largest.Memory, b.Memory)}
+			largest = Backlog{Bytes: max(largest.Bytes, b.Bytes), Memory: max(largest.Memory, b.Memory)}
 		}
 	}
 	return largest
@@ -190,11 +217,12 @@ func (s *view) Workers(rule HoldRule, limit int) (all []Client) {
 		}
 		add := func(serial uint64, _ struct{}) bool {
 			c, _ := s.consumers.Get(serial)
-			worker := Client{User: c.taker.User, Shared: c.taker.Door != "" && c.tiedTo == 0}
-			if x, ok := s.sessions.Get(cmp.Or(c.session, c.tiedTo, c.takenBy)); ok && x.attached {
-				worker.Session, worker.User, worker.Node = x.id, x.user(), x.node
+			x, ok := s.sessions.Get(cmp.Or(c.session, c.tiedTo, c.takenBy))
+			if !ok || !x.attached {
+				return true
 			}
-			if worker.User != "" && !seen[worker] && len(all) < limit {
+			worker := Client{Session: x.id, User: x.user(), Node: x.node, Shared: c.taker.Door != "" && c.tiedTo == 0}
+			if !seen[worker] && len(all) < limit {
 				seen[worker] = true
 				all = append(all, worker)
 			}

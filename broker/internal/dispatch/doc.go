@@ -41,5 +41,5 @@
 //     the same entry are sent. A higher epoch replaces it.
 //   - Only the runner calls Group.Propose.
 //   - Group.View is never called with the mutex of a Dispatcher, because an entry may block
-//     the state.
+//     the state. Nor is that mutex locked inside a View, because Group.Now may read the state.
 package dispatch

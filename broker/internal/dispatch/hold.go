@@ -27,6 +27,8 @@ const (
 	heldFor    = time.Minute // a queue is reported for so long after its last refusal
 	heldMax    = 4096        // reported queues
 	heldLogged = 16          // of them in the log
+
+	crowdedPart = 8 // see HeldQueue.CrowdedOut
 )
 
 // rooms has the room of a group at one moment.
@@ -35,6 +37,10 @@ type rooms struct{ disk, memory budget.Room }
 // rule returns which queues are held for a kind of publisher.
 func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 	return func(b fsm.Backlog) api.Cause {
+		who := who
+		if b.Replaces { // it is held only if it has grown into the reserve
+			who = max(who, budget.Colleague)
+		}
 		switch {
 		case r.disk.Holds(int64(b.Bytes), who):
 			return api.CauseDisk
@@ -89,14 +95,17 @@ func (d *Dispatcher) holdRefusal(x command.Command) *transport.Result {
 	if _, tight := d.rooms(); !tight {
 		return nil
 	}
+	// One command at a time, or all that wait for the state would count on the same room.
+	d.judging <- struct{}{}
+	defer func() { <-d.judging }()
+	r, _ := d.rooms()
 	var refusal *transport.Result
-	d.group.View(func(s fsm.View) { refusal = d.judge(s, asCommit(x)) })
+	d.group.View(func(s fsm.View) { refusal = d.judge(s, r, asCommit(x)) })
 	return refusal
 }
 
 // judge is holdRefusal while the room is tight.
-func (d *Dispatcher) judge(s fsm.View, c *command.Commit) *transport.Result {
-	r, _ := d.rooms() // other commands may have been accepted during the wait for the state
+func (d *Dispatcher) judge(s fsm.View, r rooms, c *command.Commit) *transport.Result {
 	large := r.rule(budget.Producer)
 	held, position := s.HeldTarget(c.Publishes, large)
 	if held.Cause == api.CauseNone {
@@ -120,7 +129,7 @@ func (d *Dispatcher) judge(s fsm.View, c *command.Commit) *transport.Result {
 	if source.Bytes >= held.Backlog.Bytes && !commitGrowsBacklog(s, c, held.Cause == api.CauseMemory) {
 		return nil
 	}
-	d.noteHeld(held, who == budget.Colleague)
+	d.noteHeld(held, who != budget.Producer)
 	if a := s.Access(); a.HasUsers() && !a.Rules.May(sender.User, access.Any, held.Name) {
 		held.Name = api.HiddenName
 	}
@@ -137,24 +146,27 @@ func heldText(q fsm.HeldQueue) string {
 	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume it, or see ferry explain", q.Name, resource)
 }
 
-// HoldsLetters returns the name of one of the queues for which a dead letter must wait, or "". A letter that
-// moves on takes no new room, so it goes before the producers. Otherwise they would starve a retry loop.
-func (d *Dispatcher) HoldsLetters(s fsm.View, queues ...uint64) string {
+// LetterHolds returns a function that names one of some queues for which a dead letter must wait now, or "". A letter
+// that moves on takes no new room, so it goes before the producers. Otherwise they would starve a retry loop.
+func (d *Dispatcher) LetterHolds() func(s fsm.View, queues ...uint64) string {
 	r, tight := d.rooms()
-	if !tight {
-		return ""
+	return func(s fsm.View, queues ...uint64) string {
+		if !tight {
+			return ""
+		}
+		held := s.HeldForLetters(queues, r.rule(budget.Colleague))
+		if held.Cause != api.CauseNone {
+			d.noteHeld(held, false)
+		}
+		return held.Name
 	}
-	held := s.HeldForLetters(queues, r.rule(budget.Colleague))
-	if held.Cause != api.CauseNone {
-		d.noteHeld(held, false)
-	}
-	return held.Name
 }
 
 // HeldQueue is a queue for which this leader has refused a message lately. Its Backlog is as of that refusal.
 type HeldQueue struct {
 	fsm.HeldQueue
-	Colleague bool // a connection with the user and host of a worker was refused
+	Colleague  bool // a worker was refused, or a connection with the user and host of one
+	CrowdedOut bool // a much larger queue has taken the room
 
 	refused, colleagueRefused int64 // by Options.Now
 }
@@ -199,16 +211,34 @@ func (d *Dispatcher) noteHeld(q fsm.HeldQueue, colleague bool) {
 	}
 }
 
-// Held returns the queues for which this node has refused a message in the last minute, the largest first. It
-// returns none if the node does not lead. A queue may have been deleted since.
+// recent returns a copy of the queues with a refusal in the last minute.
+func (h *heldQueues) recent(now int64) map[uint64]HeldQueue {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.sweep(now)
+	return maps.Clone(h.all)
+}
+
+// Held returns the queues for which this leader has refused a message in the last minute, the largest first. A queue
+// may have been deleted since. Beside them, and during the disk alarm, it returns the queue that has taken the
+// room, whose own publishers may have given up long ago.
 func (d *Dispatcher) Held() []HeldQueue {
-	if d.Status().Route != Leads {
+	status, byID := d.Status(), d.held.recent(d.node.o.Now())
+	if status.Route != Leads || (len(byID) == 0 && status.Alarms&AlarmDisk == 0) {
 		return nil
 	}
-	d.held.mu.Lock()
-	defer d.held.mu.Unlock()
-	d.held.sweep(d.node.o.Now())
-	return slices.SortedFunc(maps.Values(d.held.all), func(a, b HeldQueue) int {
+	r, _ := d.rooms()
+	var largest fsm.HeldQueue
+	d.group.View(func(s fsm.View) { largest = s.LargestHeld(r.rule(budget.Producer)) })
+	matters := len(byID) > 0 || int64(largest.Backlog.Bytes) >= r.disk.Reserve // other programs may fill the disk
+	if _, known := byID[largest.ID]; !known && largest.Cause != api.CauseNone && matters {
+		byID[largest.ID] = HeldQueue{HeldQueue: largest}
+	}
+	all := slices.SortedFunc(maps.Values(byID), func(a, b HeldQueue) int {
 		return cmp.Or(cmp.Compare(b.Backlog.Bytes, a.Backlog.Bytes), cmp.Compare(a.ID, b.ID))
 	})
+	for i := range all {
+		all[i].CrowdedOut = all[i].Cause == largest.Cause && all[i].Backlog.Bytes < largest.Backlog.Bytes/crowdedPart
+	}
+	return all
 }

@@ -21,7 +21,7 @@ const (
 	workersMax   = 8192                   // of workers, and of publishers, in one look
 )
 
-// origin is the user and host of a session. The host of a worker is "" if its session has ended.
+// origin is the user and host of a session.
 type origin struct{ user, host string }
 
 // workers knows the sessions that consume held queues, and their origins. The times are those of the last sight.
@@ -58,7 +58,7 @@ func (w *workers) kindOf(c fsm.Client) budget.Publisher {
 	switch {
 	case recent(w.sessions[c.Session]):
 		return budget.Worker
-	case recent(w.origins[origin{c.User, w.hosts[c.Session].name}]), recent(w.origins[origin{user: c.User}]):
+	case recent(w.origins[origin{c.User, w.hosts[c.Session].name}]):
 		return budget.Colleague
 	}
 	return budget.Producer
@@ -117,7 +117,7 @@ func (w *workers) update(found []fsm.Client, hosts map[api.SessionID]string) {
 		if !c.Shared { // producers may use a shared session too
 			w.sessions[c.Session] = now
 		}
-		if host, ok := w.hosts[c.Session]; ok || c.Node == "" {
+		if host, ok := w.hosts[c.Session]; ok {
 			w.origins[origin{c.User, host.name}] = now
 		}
 	}

@@ -162,7 +162,7 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 	}
 	switch {
 	case elects && len(left) > voters/2 && (len(s.Leaving) == 0 || len(away) == 0):
-		return advice + fmt.Sprintf(" %d of %d voters answer, so they should elect a leader. That takes seconds, or up to a minute with very slow disks. If it takes longer, read their logs.", len(left), voters), nil
+		return advice + fmt.Sprintf(" %d of %d voters answer, so they should elect a leader. That takes seconds, or up to a minute with very slow disks. If it takes longer, read their logs: a replica with a full disk needs free space first.", len(left), voters), nil
 	case s.Leader != "", len(away) == 0 && (!elects || len(lost) == 0): // a recovery is refused while a leader is known
 		return advice, nil
 	case s.Name == api.MainShard:
