@@ -50,7 +50,8 @@ func (b *Broker) noteQueueMemory(all *limit.Uses) {
 	var largest *replica
 	for _, rep := range b.replicas.all() {
 		used := rep.queueMemory.Load()
-		if sum += used; largest == nil || used > largest.queueMemory.Load() {
+		sum += used
+		if largest == nil || used > largest.queueMemory.Load() {
 			largest = rep
 		}
 	}

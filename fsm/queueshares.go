@@ -153,7 +153,7 @@ func (s *view) checkShare(q *queue, room command.QueueRoom) Result {
 		return Result{}
 	}
 	return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis,
-		Detail: fmt.Sprintf("%s, and %s: delete unused queues, or %s", h.describe(key), what, remedy)}
+		Detail: fmt.Sprintf("%s, and %s: use fewer queues, or %s", h.describe(key), what, remedy)}
 }
 
 // describe returns a text such as "user ann has 20 queues in vhost shop". It describes all queues of the user if

@@ -47,7 +47,7 @@ func TestLeakedQueuesStopOnlyTheirUserAndVhost(t *testing.T) {
 	d := newSharesDriver(t)
 	created, last := d.leak("ann", "vhost.office.tmp-%03d", smallRoom)
 	require.Equal(t, 200*16/17, created)
-	require.Equal(t, "user ann has 188 queues in vhost office, and memory is short: delete unused queues, or raise --memory-limit", last.Detail)
+	require.Equal(t, "user ann has 188 queues in vhost office, and memory is short: use fewer queues, or raise --memory-limit", last.Detail)
 	uses := limit.Uses{limit.Queues: {Used: 8, Max: 10, Of: d.s.layout.NameOf(1)}}
 	d.s.NoteLimits(&uses)
 	require.Contains(t, uses[limit.Queues].By, "user ann has 188 queues in vhost office, such as vhost.office.tmp-187")

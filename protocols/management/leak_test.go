@@ -15,7 +15,7 @@ import (
 
 func TestEveryProtocolRefusesOnlyTheNewQueuesOfALeak(t *testing.T) {
 	t.Parallel()
-	const why = "and memory is short: delete unused queues, or raise --memory-limit"
+	const why = "and memory is short: use fewer queues, or raise --memory-limit"
 	n := amqptest.Start(t, "--memory-limit", "32MiB")
 	request := func(method, path, body string) string {
 		r, err := http.NewRequestWithContext(t.Context(), method, n.Node.URL+path, strings.NewReader(body))

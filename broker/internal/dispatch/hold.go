@@ -96,16 +96,16 @@ func (d *Dispatcher) holdRefusal(x command.Command) *transport.Result {
 		return nil
 	}
 	// One command at a time, or all that wait for the state would count on the same room.
-	d.judging <- struct{}{}
-	defer func() { <-d.judging }()
+	d.checking <- struct{}{}
+	defer func() { <-d.checking }()
 	r, _ := d.rooms()
 	var refusal *transport.Result
-	d.group.View(func(s fsm.View) { refusal = d.judge(s, r, asCommit(x)) })
+	d.group.View(func(s fsm.View) { refusal = d.refuseHeld(s, r, asCommit(x)) })
 	return refusal
 }
 
-// judge is holdRefusal while the room is tight.
-func (d *Dispatcher) judge(s fsm.View, r rooms, c *command.Commit) *transport.Result {
+// refuseHeld is holdRefusal while the room is tight.
+func (d *Dispatcher) refuseHeld(s fsm.View, r rooms, c *command.Commit) *transport.Result {
 	large := r.rule(budget.Producer)
 	held, position := s.HeldTarget(c.Publishes, large)
 	if held.Cause == api.CauseNone {

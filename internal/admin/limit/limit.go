@@ -81,7 +81,7 @@ var kinds = [...]struct {
 	APIConnections:   {"api_connections", "connections on --api", raiseConnections, false},
 	UserConnections:  {"user_connections", "connections of one user", "close idle connections of the user in this node's log, or raise its limit", false},
 	ConnectionMemory: {"connection_memory", "of memory for connections", "raise --memory-limit, use more nodes, or use fewer connections, consumers and unacked messages", true},
-	QueueMemory:      {"queue_memory", "of memory for queues", "delete unused queues, or raise --memory-limit", true},
+	QueueMemory:      {"queue_memory", "of memory for queues", "use fewer queues, or raise --memory-limit", true},
 	OpenFiles:        {"open_files", "open files", "raise ulimit -n, or LimitNOFILE of systemd", false},
 	Sessions:         {"sessions", "sessions of a shard", "let clients share connections, or add a shard", false},
 	Takes:            {"takes", "unsettled takes of a shard", "ack or delete taken messages sooner, or take more at once", false},

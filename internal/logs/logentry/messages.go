@@ -103,6 +103,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.QueueCreate:
 		c = numbered(&x.OpHeader)
 		c.PolicyOwner, c.Escapes = x.PolicyOwner, x.Escapes
+		c.RoomBytes, c.AssuredBytes = x.Room.Bytes, x.Room.Assured
 		c.Queue, c.Settings, c.IfMissing = x.Queue, new(x.Settings), x.IfMissing
 		c.Durability = x.Durability
 		if !x.Options.IsZero() {
@@ -142,6 +143,7 @@ func administration(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Topic, c.Queue, c.Filter, c.Settings = x.Topic, x.Queue, x.Filter, new(x.Settings)
 		c.Required, c.Bound, c.IfMissing, c.Escapes = x.Required, x.Session, x.IfMissing, x.Escapes
+		c.RoomBytes, c.AssuredBytes = x.Room.Bytes, x.Room.Assured
 		c.Durability = x.Durability
 		if !x.Options.IsZero() {
 			c.Options = options(api.OptionsChange{Set: x.Options})

@@ -66,6 +66,8 @@ type Command struct {
 	WithDedupIDs   bool               `json:"with_dedup_ids,omitempty"`
 	PolicyOwner    string             `json:"policy_owner,omitempty"`
 	Escapes        string             `json:"escapes,omitempty"`
+	RoomBytes      uint64             `json:"room_bytes,omitempty"`
+	AssuredBytes   uint64             `json:"assured_bytes,omitempty"`
 	OnlyReady      bool               `json:"only_ready,omitempty"`
 	Force          bool               `json:"force,omitempty"`
 	IfMissing      bool               `json:"if_missing,omitempty"` // commands that create something

@@ -1538,7 +1538,9 @@ var _ client.TakeMemory
 func _(x interface {
 	Keep([]client.Taken)
 	Reserve(ctx context.Context) (maxBytes int, err error)
-}) client.TakeMemory                                         { return client.TakeMemory(x) }
+}) client.TakeMemory {
+	return client.TakeMemory(x)
+}
 func _(x client.TakeMemory, p0 []client.Taken)               { x.Keep(p0) }
 func _(x client.TakeMemory, p0 context.Context) (int, error) { return x.Reserve(p0) }
 
@@ -2105,7 +2107,9 @@ func _(x interface {
 	Set(text string) error
 	String() string
 	Type() string
-}) design.Value                         { return design.Value(x) }
+}) design.Value {
+	return design.Value(x)
+}
 func _(x design.Value, p0 string) error { return x.Set(p0) }
 func _(x design.Value) string           { return x.String() }
 func _(x design.Value) string           { return x.Type() }
