@@ -80,6 +80,11 @@ func noteCluster(all *limit.Uses, l *layout.Layout, rules *access.Rules) {
 	limit.Note(all, limit.Passwords, len(x.Passwords), access.MaxPasswords, "")
 	limit.Note(all, limit.Vhosts, len(x.Vhosts), access.MaxVhosts, "")
 	limit.Note(all, limit.Policies, len(x.Policies), access.MaxPolicies, "")
+	byVhost := map[string]int{}
+	for i := range x.Policies {
+		byVhost[x.Policies[i].Vhost]++
+	}
+	all.NoteShares(limit.Policies, "", byVhost)
 	limit.Note(all, limit.PolicyBytes, len(x.Encode()), access.MaxExtrasBytes, "")
 }
 

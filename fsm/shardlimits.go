@@ -58,7 +58,14 @@ func (s *view) noteShares(all *limit.Uses) {
 		all.NoteShares(count, shard, counts)
 		all.NoteShares(size, shard, sizes)
 	}
-	_, bindings := s.exchanges.Len()
+	// Exchanges and topics have no owner. If most names begin alike, the name in the middle is one of them.
+	exchanges, bindings := s.exchanges.Len()
+	if all[limit.Exchanges].High() {
+		all.NoteShare(limit.Exchanges, shard, "names such as "+s.exchanges.NameAt(exchanges/2), exchanges)
+	}
+	if name, _, ok := s.topicNames.GetAt(s.topics.Len() / 2); ok && all[limit.Topics].High() {
+		all.NoteShare(limit.Topics, shard, "names such as "+name, s.topics.Len())
+	}
 	sample(limit.Bindings, limit.BindingBytes, bindings, func(i int) (string, int) {
 		b := s.exchanges.BindingAt(i)
 		return b.Source, len(b.Arguments)

@@ -29,6 +29,19 @@ func TestSharedLimitsNameTheirLargestUser(t *testing.T) {
 	require.Equal(t, []string{"topic", "amq.topic", "topic"}, []string{all[limit.Takes].By, all[limit.Bindings].By, all[limit.Schedules].By})
 }
 
+func TestLeakedExchangesAndTopicsAreNamedByAnExample(t *testing.T) {
+	d := newDriver(t)
+	d.s.version, d.s.bounds.Exchanges = command.VersionCurrent, 5
+	for _, name := range []string{"audit", "reply-1", "reply-2", "reply-3", "shop"} {
+		d.ok(&command.ExchangeCreate{OpHeader: d.op(), Name: name, Exchange: api.Exchange{Type: api.ExchangeFanout}})
+		d.ok(&command.TopicCreate{OpHeader: d.op(), Topic: "t-" + name})
+	}
+	all := limit.Uses{limit.Topics: {Used: 8, Max: 10, Of: d.s.layout.NameOf(d.s.group)}}
+	d.s.NoteLimits(&all)
+	require.Equal(t, "names such as reply-2", all[limit.Exchanges].By)
+	require.Equal(t, "names such as t-reply-2", all[limit.Topics].By)
+}
+
 func TestEveryTopicReportsItsDeduplicationWindow(t *testing.T) {
 	d := newDriver(t)
 	for _, name := range []string{"first", "second"} {

@@ -189,6 +189,12 @@ func (s *Store) Len() (exchanges, bindings int) { return s.exchanges.Len(), s.by
 // Bytes returns the size of all labels and arguments, which api.MaxShardExchangeBytes limits.
 func (s *Store) Bytes() int { return s.bytes }
 
+// NameAt returns the name of the exchange at a position below their number.
+func (s *Store) NameAt(i int) string {
+	name, _, _ := s.exchanges.GetAt(i)
+	return name
+}
+
 // BindingAt returns the binding at a position below their number.
 func (s *Store) BindingAt(i int) *Binding {
 	item, _ := s.bySource.GetAt(i)
