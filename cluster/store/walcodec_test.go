@@ -1,6 +1,7 @@
 package store
 
 import (
+	"sync"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -12,13 +13,13 @@ import (
 // duringRead calls a function once, after raft-wal has chosen the segments for a read.
 type duringRead struct {
 	metrics.NoOpCollector
+	once sync.Once
 	call func()
 }
 
 func (d *duringRead) IncrementCounter(name string, _ uint64) {
-	if call := d.call; name == "log_entries_read" && call != nil {
-		d.call = nil
-		call()
+	if name == "log_entries_read" {
+		d.once.Do(d.call)
 	}
 }
 
