@@ -154,7 +154,7 @@ jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (10 
 jepsen-storage: build ## a backlog in files under two faults that overlap, with checks of resources (1 h; root); BUDGET=10m
 	bin/ferry jepsen run --set storage --seed $(SEED) --rounds 100 --budget $(BUDGET) --dir build/jepsen-storage
 
-jepsen-shards: build ## six unequal nodes with shards: faults that overlap, full disks, moves, checks of resources (1 h; root); BUDGET=10m
+jepsen-shards: build ## six unequal nodes with shards: faults that overlap, full disks, moves, checks of resources (1 h; root); BUDGET=20m
 	bin/ferry jepsen run --set shards --seed $(SEED) --rounds 1000 --budget $(BUDGET) --dir build/jepsen-shards
 
 test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with a backlog (30 min; root); ROUNDS=n
