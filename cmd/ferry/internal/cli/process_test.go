@@ -232,15 +232,28 @@ func TestTooManyMessagesForTheMemory(t *testing.T) {
 	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
 	defer conn.Close()
-	finish := publishUntilHeld(t, conn, "q")
+	// The heap of so small a node decides, and it varies. So a hold may end again until the queue has grown further.
+	var refused ran
+	for round := 0; !strings.Contains(refused.err, "queue q is held"); round++ {
+		require.Less(t, round, 300, refused.err)
+		batch := make([]client.Message, 500)
+		for i := range batch { // a message group takes more memory than its messages, so that few are enough
+			batch[i].GroupKey = strconv.Itoa(round*len(batch) + i)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		results, err := conn.PublishBatch(ctx, "q", batch)
+		cancel()
+		if err != nil || results[0].Err != nil {
+			refused = o.ferry(t, "x", "publish", "q", "--timeout", "500ms")
+		}
+	}
+	require.NotEqual(t, ExitOK, refused.code)
 	check()
-	refusedUntilTimeout(t, o.url, "queue q is held", "x", "publish", "q", "--timeout", "500ms")
 	require.Contains(t, o.ferry(t, "", "explain", "q").out, "too large for the memory")
 	q, err := conn.Queue(t.Context(), "q")
 	require.NoError(t, err)
 
 	require.Equal(t, ExitOK, o.ferry(t, "", "consume", "q", "--count", strconv.FormatUint(q.Ready/6, 10)).code)
-	finish()
 	require.Equal(t, ExitOK, o.ferry(t, "x", "publish", "q").code)
 	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())
