@@ -44,7 +44,11 @@ func (b *Broker) NoteLimits(ctx context.Context, all *limit.Uses) {
 
 // noteShard notes the limits of a shard that this node leads.
 func (b *Broker) noteShard(ctx context.Context, all *limit.Uses, rep *replica) {
-	limit.Note(all, limit.ShardWatches, rep.watches.Waiting(), api.MaxShardWatches, layoutOf(&b.o).NameOf(rep.id))
+	shard := layoutOf(&b.o).NameOf(rep.id)
+	limit.Note(all, limit.ShardWatches, rep.watches.Waiting(), api.MaxShardWatches, shard)
+	if all[limit.ShardWatches].High() {
+		rep.watches.WaitingByQueue(func(queue string, n int) { all.NoteShare(limit.ShardWatches, shard, queue, n) })
+	}
 	rep.group.View(func(s fsm.View) { s.NoteLimits(all) })
 	// No entry is applied during a View, so read only a page in each. next is an ID, and 0 at the end.
 	inPages := func(note func(s fsm.View, first uint64) (next uint64)) {
@@ -80,12 +84,46 @@ func noteCluster(all *limit.Uses, l *layout.Layout, rules *access.Rules) {
 	limit.Note(all, limit.Passwords, len(x.Passwords), access.MaxPasswords, "")
 	limit.Note(all, limit.Vhosts, len(x.Vhosts), access.MaxVhosts, "")
 	limit.Note(all, limit.Policies, len(x.Policies), access.MaxPolicies, "")
-	byVhost := map[string]int{}
-	for i := range x.Policies {
-		byVhost[x.Policies[i].Vhost]++
-	}
-	all.NoteShares(limit.Policies, "", byVhost)
 	limit.Note(all, limit.PolicyBytes, len(x.Encode()), access.MaxExtrasBytes, "")
+	noteAssignmentShares(all, l)
+	noteAccessShares(all, rules)
+}
+
+// noteAssignmentShares notes an example of the assigned names, which have no owner. If most names begin alike,
+// the name in the middle is one of them.
+func noteAssignmentShares(all *limit.Uses, l *layout.Layout) {
+	example := func(k limit.Kind, names []route.Assignment) {
+		all.NoteShare(k, "", "names such as "+names[len(names)/2].Pattern, len(names))
+	}
+	if all[limit.Assignments].High() {
+		example(limit.Assignments, l.Names)
+	}
+	if all[limit.MemoryNames].High() {
+		example(limit.MemoryNames, slices.DeleteFunc(slices.Clone(l.Names), func(a route.Assignment) bool { return !a.Implicit }))
+	}
+}
+
+// noteAccessShares notes the largest user, and the vhosts with the most and the largest policies.
+// Passwords and vhosts have no owner: administrators create them.
+func noteAccessShares(all *limit.Uses, rules *access.Rules) {
+	if all[limit.UserBytes].High() {
+		for _, u := range rules.Document().Users {
+			all.NoteShare(limit.UserBytes, "", u.Name, len(access.Document{Users: []access.User{u}}.Encode()))
+		}
+	}
+	counts, sizes, sum := map[string]int{}, map[string]int{}, 0
+	policies := rules.Extras().Policies
+	for i := range policies {
+		p := &policies[i]
+		size := len(p.Name) + len(p.Pattern) + len(p.Definition)
+		counts[p.Vhost]++
+		sizes[p.Vhost] += size
+		sum += size
+	}
+	all.NoteShares(limit.Policies, "", counts)
+	if int64(sum) >= all[limit.PolicyBytes].Used/2 { // otherwise passwords and vhosts fill it
+		all.NoteShares(limit.PolicyBytes, "", sizes)
+	}
 }
 
 // noteClients notes the limits of single connections, and the services that use most of the node's connections.
@@ -103,7 +141,7 @@ func (b *Broker) noteClients(all *limit.Uses) {
 			c.amqp.Limits(note)
 		}
 	}
-	for _, k := range []limit.Kind{limit.Connections, limit.AMQPConnections, limit.ConnectionMemory} {
+	for _, k := range []limit.Kind{limit.Connections, limit.AMQPConnections, limit.ConnectionMemory, limit.OpenFiles} {
 		if !all[k].High() {
 			continue
 		}
@@ -117,6 +155,9 @@ func (b *Broker) noteClients(all *limit.Uses) {
 			}
 		}
 		all.NoteShares(k, "", used)
+	}
+	if files := &all[limit.OpenFiles]; all[limit.Connections].Used+all[limit.APIConnections].Used < files.Used/2 {
+		files.By = "" // most files are not the sockets of clients
 	}
 }
 

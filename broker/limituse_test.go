@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,8 +11,11 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 func TestLeaderReportsTheHighestUseOfItsShard(t *testing.T) {
@@ -79,4 +83,74 @@ func TestTheServiceWithTheMostConnectionsIsNamed(t *testing.T) {
 		require.NotEmpty(t, all[limit.ConnectionMemory].By)
 		require.Empty(t, all[limit.AMQPConnections].By, "the client is a native one")
 	})
+}
+
+func TestOpenFilesNameAServiceOnlyIfMostAreConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		attached(t, p.b, 1)
+		for files, by := range map[int64]string{2: p.b.conns.all()[0].service().String(), 100: ""} {
+			all := limit.Uses{limit.OpenFiles: {Used: files, Max: files}}
+			p.b.NoteLimits(t.Context(), &all)
+			require.Equal(t, by, all[limit.OpenFiles].By)
+		}
+	})
+}
+
+func TestTheQueueWithTheMostWatchesIsNamed(t *testing.T) {
+	onBothNodes(t, func(t *testing.T, w *watching) {
+		w.publisher.create("other")
+		for _, queue := range []string{"q", "q", "other"} {
+			w.client().watch(queue, 1, time.Minute)
+		}
+		var all limit.Uses
+		w.a.NoteLimits(t.Context(), &all)
+		require.Equal(t, limit.Use{Used: 3, Max: api.MaxShardWatches, Of: "main"}, all[limit.ShardWatches])
+		all[limit.ShardWatches].Max = 3
+		w.a.NoteLimits(t.Context(), &all)
+		require.Equal(t, "q", all[limit.ShardWatches].By)
+	})
+}
+
+func TestLimitsOfTheClusterNameTheirLargestUser(t *testing.T) {
+	var l layout.Layout
+	for i := range 3600 {
+		l.Names = append(l.Names, route.Assignment{Pattern: fmt.Sprintf("q%04d", i), Implicit: i >= 1000})
+	}
+	hash := fmt.Sprintf("pbkdf2$%040d$%064d", 0, 0)
+	d := access.OpenDocument()
+	var x access.Extras
+	for i := range 1700 {
+		name := fmt.Sprint("u", i)
+		d.Users = append(d.Users, access.User{Name: name, Look: []string{strings.Repeat("q", 100)}})
+		x.Passwords = append(x.Passwords, access.Password{Login: name, User: name, Hash: hash})
+	}
+	d.User("u7").Publish = []string{"orders"}
+	for i := range 830 {
+		name := fmt.Sprint("v", i)
+		p := access.Policy{Vhost: "v1", Name: name, Pattern: "q", ApplyTo: "all", Definition: []byte("{}"), Owner: "u1"}
+		if i < 260 {
+			p.Vhost, p.Definition = "v2", fmt.Appendf(nil, `{"a":"%01000d"}`, 0)
+		}
+		x.Vhosts, x.Policies = append(x.Vhosts, access.Vhost{Name: name}), append(x.Policies, p)
+	}
+	rules, err := access.Compile(1, d.Encode())
+	require.NoError(t, err)
+	rules, err = rules.WithExtras(x)
+	require.NoError(t, err)
+
+	var all limit.Uses
+	noteCluster(&all, &l, rules)
+	for k, by := range map[limit.Kind]string{
+		limit.Assignments: "names such as q1800",
+		limit.MemoryNames: "names such as q2300",
+		limit.UserBytes:   "u7",
+		limit.Passwords:   "",
+		limit.Vhosts:      "",
+		limit.Policies:    "v1",
+		limit.PolicyBytes: "v2",
+	} {
+		require.GreaterOrEqual(t, all[k].Part(), limit.NearBegins, k)
+		require.Equal(t, by, all[k].By, k)
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -215,6 +216,10 @@ func TestWatchesOfAConnectionAreLimitedAndLeaveRoomForQueries(t *testing.T) {
 			}
 		}
 		require.Equal(t, api.CodeBusy, c.watch("q", 1, time.Minute).refusal())
+		var all limit.Uses
+		w.node.NoteLimits(t.Context(), &all)
+		require.True(t, all[limit.Watches].Reached())
+		require.Contains(t, all[limit.Watches].Of, "connection "+w.node.o.Node+"/")
 		c.ok(transport.OpQuery, transport.Query{Kind: transport.QueryQueue, Name: "q"})
 		require.Zero(t, c.watch("q0", 0, 0).reply())
 		require.Zero(t, c.watch("q", 1, time.Second).reply())

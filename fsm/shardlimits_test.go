@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -52,4 +53,29 @@ func TestEveryTopicReportsItsDeduplicationWindow(t *testing.T) {
 	var all limit.Uses
 	require.Zero(t, d.s.NoteTopicLimits(&all, d.s.NoteTopicLimits(&all, 1, 1), 1))
 	require.Equal(t, limit.Use{Used: 1, Max: 1, Of: "second"}, all[limit.Dedup])
+}
+
+func TestRequestsPrefetchAndLabelsAreReportedAtTheirLimits(t *testing.T) {
+	d := newDriver(t)
+	d.s.version, d.s.bounds.Labels = command.VersionCurrent, len("a"+"longer")+2*api.LabelOverheadBytes
+	for _, name := range []string{"a", "longer"} {
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: name, Options: api.QueueOptions{Labels: []api.Label{{Name: name}}}})
+	}
+	for i := range uint32(api.MaxSessionCredit / api.MaxCreditMessages) {
+		d.ok(&command.Consume{OpHeader: d.op(), Queue: "a", Consumer: i, CreditMessages: api.MaxCreditMessages})
+	}
+	for range api.MaxRequests {
+		d.ok(&command.Request{OpHeader: d.op(), Queue: "a", Records: recordsOfKind(1, 4, record.Message{DeadlineMillis: 60_000})})
+	}
+	var all limit.Uses
+	highest := map[limit.Kind]api.SessionID{}
+	d.s.NoteLimits(&all)
+	d.s.NoteQueueLimits(&all, 1, 100)
+	d.s.NoteSessionLimits(&all, highest, 1, 100)
+	for k, most := range map[limit.Kind]int64{limit.Requests: api.MaxRequests, limit.SessionPrefetch: api.MaxSessionCredit} {
+		require.Equal(t, limit.Use{Used: most, Max: most, Of: access.AnonymousUser}, all[k], k)
+		require.Equal(t, d.id, highest[k], k)
+	}
+	require.True(t, all[limit.LabelBytes].Reached())
+	require.Equal(t, "longer", all[limit.LabelBytes].By)
 }

@@ -26,7 +26,9 @@ func (r *Request) Go(bytes int, begin func() error, work func(ctx context.Contex
 		return Problemf(api.CodeLimit, "this node runs %d tasks, which is its limit: wait for one, or cancel it", MaxJobs)
 	}
 	account := p.o.Budget.Connections.Open(nil)
+	p.jobUsers.Store(account, r.caller.Principal.User)
 	end := func() {
+		p.jobUsers.Delete(account)
 		account.Close()
 		release()
 		<-p.jobs
@@ -43,6 +45,15 @@ func (r *Request) Go(bytes int, begin func() error, work func(ctx context.Contex
 		work(p.stopping, conn)
 	}()
 	return nil
+}
+
+// jobsByUser returns the number of jobs of each user.
+func (p *Port) jobsByUser() map[string]int {
+	counts := map[string]int{}
+	for _, user := range p.jobUsers.Range {
+		counts[user.(string)]++
+	}
+	return counts
 }
 
 // awaitJobs waits for all jobs, and lets no other begin. It closes their connections if they are slow.

@@ -40,12 +40,13 @@ func (m *metrics) count(r *Request, status int) {
 // Metrics returns the metrics of the port.
 func (p *Port) Metrics() []prometheus.Collector { return p.metrics.all }
 
-// NoteLimits notes the use of the port's limits, and the host with the most connections.
+// NoteLimits notes the use of the port's limits, the host with the most connections, and the user with the most jobs.
 func (p *Port) NoteLimits(all *limit.Uses) {
 	limit.Note(all, limit.APIConnections, p.listener.count(), p.o.Connections, "")
 	limit.Note(all, limit.LongPolls, int(p.waiting.Load()), p.pollsMax(), "")
 	limit.Note(all, limit.MoveTasks, len(p.jobs), MaxJobs, "")
-	for _, k := range []limit.Kind{limit.APIConnections, limit.LongPolls, limit.ConnectionMemory} {
+	all.NoteShares(limit.MoveTasks, "", p.jobsByUser())
+	for _, k := range []limit.Kind{limit.APIConnections, limit.LongPolls, limit.ConnectionMemory, limit.OpenFiles} {
 		if all[k].High() {
 			all.NoteShares(k, "", p.listener.countByHost())
 		}

@@ -106,6 +106,7 @@ type Port struct {
 
 	overtakers chan struct{} // see takeMemory.overtake
 	jobs       chan struct{} // has an element for each job
+	jobUsers   sync.Map      // of each job: the name of its user, by its memory account
 
 	stopping context.Context // ends when Close begins
 	stop     context.CancelFunc

@@ -74,6 +74,17 @@ func (s *Shard) Waiting() int {
 	return s.board.waiting
 }
 
+// WaitingByQueue reports the number of watches that wait for each queue. report must not call the Shard.
+func (s *Shard) WaitingByQueue(report func(queue string, watches int)) {
+	s.board.mu.Lock()
+	defer s.board.mu.Unlock()
+	for _, q := range s.board.queues {
+		if n := q.watches.Len(); n > 0 {
+			report(q.name, n)
+		}
+	}
+}
+
 // leader returns the leader, and a context that ends when that may be outdated.
 func (s *Shard) leader() (node string, route context.Context, err error) {
 	s.mu.Lock()

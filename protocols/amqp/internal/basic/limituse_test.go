@@ -1,13 +1,16 @@
 package basic
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (l *creditLog) uses() (all limit.Uses) {
@@ -42,4 +45,31 @@ func TestAConsumerAtItsOwnPrefetchIsNearNoLimit(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAConsumerReportsItsUnackedBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const most = api.MaxCreditBytes - api.MaxMessageBytes
+		l := startCredit(t, &creditPool{}, 0)
+		l.addWritten(most)
+		require.Equal(t, api.MaxCreditBytes, l.now().bytes)
+		require.Equal(t, limit.Use{Used: most, Max: most, Of: "q"}, l.uses()[limit.UnackedBytes])
+		l.addWritten(-most / 2)
+		require.Less(t, l.now().bytes, most)
+		require.False(t, l.uses()[limit.UnackedBytes].High())
+	})
+}
+
+func TestTheChannelWithTheMostUnackedGetsIsReported(t *testing.T) {
+	var s Shared
+	for _, gets := range []int{1, maxGets, 2} {
+		leases := &takenLeases{held: map[client.Handle]struct{}{}}
+		for i := range gets {
+			leases.held[client.Handle(strconv.Itoa(i))] = struct{}{}
+		}
+		s.open.add(&Channel{getter: &getter{leases: leases}, consumers: &consumers{}})
+	}
+	var all limit.Uses
+	s.ReportLimits(func(k limit.Kind, used, most int, queue string) { limit.Note(&all, k, used, most, queue) })
+	require.Equal(t, limit.Use{Used: maxGets, Max: maxGets}, all[limit.Gets])
 }
