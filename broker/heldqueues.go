@@ -45,8 +45,9 @@ func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
 	disk, memory := sh.dispatcher.Rooms()
 	sh.group.View(func(s fsm.View) {
 		all = slices.DeleteFunc(all, func(h dispatch.HeldQueue) bool {
-			onDisk, inMemory := backlogUses(s.Backlog(h.ID), disk, memory)
-			return (!onDisk.High() && !inMemory.High()) || !strings.HasPrefix(h.Name, prefix)
+			now := s.Backlog(h.ID)
+			onDisk, inMemory := backlogUses(now, disk, memory)
+			return (!onDisk.High() && !inMemory.High() && now.LeakOf == 0) || !strings.HasPrefix(h.Name, prefix)
 		})
 	})
 	return all[:min(len(all), most)]
@@ -58,6 +59,9 @@ func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
 		for _, h := range largestHeld(rep.shard, "", heldListed) {
 			r := readHeld(b.ctx, rep.shard, h)
 			all = append(all, api.HeldQueue{Name: h.Name, AMQPName: r.queue.AMQPName, Detail: r.detail(), Remedies: r.remedies()})
+			if h.Backlog.LeakOf > 0 { // these are last, and one example is enough
+				break
+			}
 		}
 	}
 	return all
@@ -202,6 +206,9 @@ func (r *heldReport) resource() (name, more string) {
 
 func (r *heldReport) detail() string {
 	resource, _ := r.resource()
+	if n := r.Backlog.LeakOf; n > 0 {
+		return fmt.Sprintf("It seems leaked, and %s is short. It has no consumer, and its creator has %d queues in its vhost.", resource, n)
+	}
 	consumers := api.Count(r.queue.Consumers-r.queue.ConsumersDetached, "consumer")
 	if r.queue.Polled {
 		consumers += ", and clients poll it"
@@ -213,6 +220,11 @@ func (r *heldReport) detail() string {
 
 // remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
 func (r *heldReport) remedies() (all []api.Remedy) {
+	_, more := r.resource()
+	if r.Backlog.LeakOf > 0 {
+		return []api.Remedy{{Text: "Repair the program that declares these queues. Let the policy key expires remove the unused ones, " +
+			"whose messages are then lost, or " + more + "."}}
+	}
 	if r.CrowdedOut {
 		return []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
 	}
@@ -221,7 +233,6 @@ func (r *heldReport) remedies() (all []api.Remedy) {
 			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers. " +
 			"If they have one, they publish more than they consume, and need more space."})
 	}
-	_, more := r.resource()
 	consumers := remedy.Ferry("consumer list", r.Name)
 	switch {
 	case r.mostlyLetters && (r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set): // they may be retries

@@ -436,6 +436,43 @@ func TestEmptyQueueFlowsBesideThousandsOfEqualOnes(t *testing.T) {
 	}, func(o *Options) { o.BacklogLimit = queues * 5 * 120 })
 }
 
+func TestLeakedQueuesWithOneMessageEachAreHeld(t *testing.T) {
+	tightTest(t, []string{"orders"}, func(t *testing.T, s *tightStage) {
+		require.NoError(t, s.send(s.far, "orders"))
+		s.drain("orders")
+		var last string
+		var err error
+		for i := 0; err == nil && i < 2000; i++ {
+			last = fmt.Sprint("reply-", i)
+			s.declare(last, client.QueueSettings{}, client.QueueOptions{})
+			err = s.send(s.far, last)
+		}
+		require.ErrorIs(t, err, s.full)
+		require.ErrorContains(t, err, "queue "+last+" is held")
+		held := s.a.HeldQueues(0)
+		require.Len(t, held, 1)
+		require.Contains(t, held[0].Detail, "It seems leaked")
+
+		require.NoError(t, s.send(s.far, "orders"), "a queue that is in use")
+		s.work(s.near, last, func(*client.Delivery) error { return nil })
+		require.NoError(t, s.send(s.far, last), "a new queue with a consumer")
+	})
+}
+
+func TestLeakedQueuesGetNoFirstMessageShortlyBeforeTheHeapAlarm(t *testing.T) {
+	tightTest(t, nil, func(t *testing.T, s *tightStage) {
+		for i := range 300 {
+			s.declare(fmt.Sprint("reply-", i), client.QueueSettings{}, client.QueueOptions{})
+		}
+		require.NoError(t, s.send(s.far, "reply-0"))
+		require.False(t, s.a.o.Budget.NoteHeap(70<<20, 100<<20))
+		require.ErrorIs(t, s.send(s.far, "reply-1"), client.ErrMemory)
+		require.NoError(t, s.send(s.far, "reply-0"))
+		s.a.o.Budget.NoteHeap(60<<20, 100<<20)
+		require.NoError(t, s.send(s.far, "reply-1"))
+	})
+}
+
 func TestRepeatedPublishToAHeldQueueGetsItsResult(t *testing.T) {
 	p := newPair(t, func(o *Options) { o.BacklogLimit = 1200 })
 	c := attached(t, p.b, 1)

@@ -19,6 +19,9 @@ type Backlog struct {
 	Memory uint64 // beside their bodies
 
 	Replaces bool // each new message replaces an old one, so the backlog grows only if they get larger
+
+	// LeakOf is the number of queues in the share of an empty queue that seems leaked, and otherwise 0.
+	LeakOf int64
 }
 
 // HoldRule returns the resource of which a backlog takes too much, or api.CauseNone.
@@ -63,6 +66,7 @@ func (s *view) backlogOf(q *queue) Backlog {
 // growing returns the part of a queue's backlog that new messages can enlarge. That is none at a limit of its own,
 // at which it refuses or deletes messages. These differ in size, so within 1/64 of a limit counts as being there.
 func (s *view) growing(q *queue, b Backlog) Backlog {
+	b.LeakOf = s.shares.leakOf(q)
 	more := amount{1 + q.messageCount()/64, q.bytes/max(1, q.messageCount()) + q.bytes/64}
 	letters, hasLetters := s.queues.Get(q.deadLetter)
 	full := hasLetters && q.fitsAll(more.messages, more.bytes) != api.CauseNone
@@ -102,7 +106,8 @@ func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Bac
 		if cause == api.CauseNone {
 			continue
 		}
-		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes {
+		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes || held.Cause == api.CauseNone {
+			b.LeakOf = s.shares.leakOf(q)
 			held = HeldQueue{ID: id, Name: q.name, Cause: cause, Backlog: b}
 		}
 	}

@@ -113,6 +113,19 @@ func addFootprint[K comparable](sums map[K]queueSum, key K, n int64, f footprint
 	}
 }
 
+// leakOf returns the number of queues in the share of a queue that seems leaked, or 0. Such a queue has had no
+// message, has no consumer, and belongs to a large share. Only the leader's holds use this.
+func (h *queueShares) leakOf(q *queue) int64 {
+	const leastQueues, leastPart = 256, 8
+	if q.source != 0 || q.sequences > 0 || q.members.Len() > 0 {
+		return 0
+	}
+	if n := h.byKey[shareKeyOf(q.creator, q.name, q.inShare.temporary)].pairs; n >= max(leastQueues, h.all.pairs/leastPart) {
+		return n
+	}
+	return 0
+}
+
 func (s *view) QueueMemory() int64 {
 	_, bindings := s.exchanges.Len()
 	return s.shares.all.memory + int64(bindings)*bindingBytes

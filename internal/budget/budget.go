@@ -42,7 +42,7 @@ type Budget struct {
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
-	heapHigh, heapFull atomic.Bool
+	heapShort, heapHigh, heapFull atomic.Bool
 }
 
 // Options are the limits of a node.

@@ -5,8 +5,8 @@ package budget
 //
 //	Free < min(Reserve + size/32, 64 * size)
 //
-// So the largest queue stops first, and an empty one never does. The workers of a held queue may go deeper
-// into the reserve, so that the space which they free goes to them before the producers.
+// So the largest queue stops first, and an empty one only if it is leaked. The workers of a held queue may go
+// deeper into the reserve, so that the space which they free goes to them before the producers.
 
 // Room is what a shard has left of the disk or the memory, in bytes.
 type Room struct {
@@ -65,6 +65,12 @@ func (r Room) Holds(size int64, who Publisher) bool {
 		leaves = r.Reserve / 2
 	}
 	return r.Free < min(leaves, smallTimes*size)
+}
+
+// HoldsLeak reports whether the first message for one of so many leaked queues has to wait. They would fill the
+// room with one message each. That is the last stage before the alarm, well after queues of their average size.
+func (r Room) HoldsLeak(queues int64) bool {
+	return queues > 0 && r.Free < min(r.Reserve/4, smallTimes/2*r.Used/queues)
 }
 
 // Tight reports whether any queue may be held.
@@ -141,6 +147,9 @@ func (s *Share) heapRoom(messages int64) int64 {
 	left := s.fillsHeap.Load() - messages
 	return max(0, left/3, left-s.of.Memory/16)
 }
+
+// HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
+func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
 
 // weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
 func (b *Budget) weighsOnHeap(messages int64) bool { return b.Memory > 0 && messages >= b.Memory/16 }

@@ -32,7 +32,10 @@ const (
 )
 
 // rooms has the room of a group at one moment.
-type rooms struct{ disk, memory budget.Room }
+type rooms struct {
+	disk, memory budget.Room
+	heapShort    bool // a queue needs more memory from its first message on, beside that of the message
+}
 
 // rule returns which queues are held for a kind of publisher.
 func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
@@ -42,9 +45,9 @@ func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 			who = max(who, budget.Colleague)
 		}
 		switch {
-		case r.disk.Holds(int64(b.Bytes), who):
+		case r.disk.Holds(int64(b.Bytes), who), r.disk.HoldsLeak(b.LeakOf):
 			return api.CauseDisk
-		case r.memory.Holds(int64(b.Memory), who):
+		case r.memory.Holds(int64(b.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
 			return api.CauseMemory
 		}
 		return api.CauseNone
@@ -67,7 +70,8 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	defer d.mu.Unlock()
 	used := d.overhead.bytes + int64(d.queue.messages+d.inFlight.messages)*d.overhead.each
 	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), budget.MemoryRoom(d.node.o.BacklogLimit, used))
-	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight()) && d.alarms() == 0
+	r.heapShort = share.HeapShort()
+	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort) && d.alarms() == 0
 }
 
 func storesMessages(k command.Kind) bool {
@@ -143,6 +147,9 @@ func heldText(q fsm.HeldQueue) string {
 	if q.Cause == api.CauseMemory {
 		resource = "memory"
 	}
+	if n := q.Backlog.LeakOf; n > 0 {
+		return fmt.Sprintf("queue %s is held, because %s is short, and it is an unused one among %d queues: consume it, or see ferry explain", q.Name, resource, n)
+	}
 	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume it, or see ferry explain", q.Name, resource)
 }
 
@@ -206,7 +213,7 @@ func (h *heldQueues) note(held fsm.HeldQueue, colleague bool, now int64) (logs b
 
 func (d *Dispatcher) noteHeld(q fsm.HeldQueue, colleague bool) {
 	if d.held.note(q, colleague, d.node.o.Now()) {
-		d.node.o.Logger.Warn("a large queue is held, and its publishers wait: consume it, or see ferry explain",
+		d.node.o.Logger.Warn("a queue is held, and its publishers wait: consume it, or see ferry explain",
 			"group", d.id, "queue", q.Name, "cause", q.Cause.String(), "bytes", q.Backlog.Bytes, "message_memory", q.Backlog.Memory)
 	}
 }
@@ -230,7 +237,11 @@ func (d *Dispatcher) Held() []HeldQueue {
 	r, _ := d.rooms()
 	var largest fsm.HeldQueue
 	d.group.View(func(s fsm.View) { largest = s.LargestHeld(r.rule(budget.Producer)) })
-	matters := len(byID) > 0 || int64(largest.Backlog.Bytes) >= r.disk.Reserve // other programs may fill the disk
+	leaks := false
+	for _, q := range byID {
+		leaks = leaks || q.Backlog.LeakOf > 0
+	}
+	matters := (len(byID) > 0 && !leaks) || int64(largest.Backlog.Bytes) >= r.disk.Reserve // other programs may fill the disk
 	if _, known := byID[largest.ID]; !known && largest.Cause != api.CauseNone && matters {
 		byID[largest.ID] = HeldQueue{HeldQueue: largest}
 	}
