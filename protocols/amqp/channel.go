@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/basic"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
@@ -278,7 +279,7 @@ func (ch *openChannel) finish() {
 	if !ch.timedOut.Load() { // a worker that hangs may never read again
 		c.out.awaitWritten(c.hurried) // a message without acks is settled when it is written
 	}
-	ch.handler.Close(c.cleanup, c.isAbandoned())
+	ch.handler.Close(c.cleanup, ch.ending())
 	c.port.metrics.channels.Dec()
 	if f := ch.failure.Load(); f != nil {
 		c.port.metrics.count(f.Error)
@@ -286,6 +287,17 @@ func (ch *openChannel) finish() {
 		ch.sentClose.Store(true)
 		c.out.send(ch.number, nil, &frame.ChannelClose{Code: f.Code, Text: f.Text, Cause: f.cause})
 	}
+}
+
+// ending returns how a finished channel has ended.
+func (ch *openChannel) ending() basic.Ending {
+	switch c := ch.conn; {
+	case c.isAbandoned():
+		return basic.ConnectionLost
+	case c.failure.Load() != nil || ch.failure.Load() != nil:
+		return basic.ClosedByBroker
+	}
+	return basic.ClosedByClient
 }
 
 // logFailure logs why the channel is closed. TimeOut has logged more, and passive declares ask whether a name exists.

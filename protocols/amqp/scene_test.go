@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/basic"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport"
@@ -267,8 +268,8 @@ func (h fakeHandler) Flush(ctx context.Context) error {
 	return sleep(ctx, d)
 }
 
-func (h fakeHandler) Close(_ context.Context, lost bool) {
-	if lost {
+func (h fakeHandler) Close(_ context.Context, ending basic.Ending) {
+	if ending == basic.ConnectionLost {
 		h.s.note("channel lost")
 	} else {
 		h.s.note("channel closed")

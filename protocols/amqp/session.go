@@ -56,7 +56,7 @@ type handler interface {
 	Publish(m *frame.BasicPublish, properties, body []byte) error
 	Handle(context.Context, frame.Method) error
 	Flush(context.Context) error
-	Close(ctx context.Context, lost bool)
+	Close(context.Context, basic.Ending)
 }
 
 // connector returns a session, or gives up when ctx ends.

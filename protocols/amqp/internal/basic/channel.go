@@ -173,8 +173,12 @@ func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how act
 func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
 	c.getWaits = c.getWaits || how != ack || slices.ContainsFunc(list, func(u unacked) bool { return u.consumer != nil })
 	lowerCredit(ctx, list)
-	if how == requeueOne && list[0].consumer != nil {
-		c.settler.requeueRejected(c.publisher.count, list[0], c.deliverer.latestTag())
+	prefetched := c.mayBePrefetched(list, how)
+	if !prefetched && how != giveBack {
+		noteFinished(list)
+	}
+	if prefetched || (how == requeueOne && list[0].consumer != nil) {
+		c.settler.requeueRejected(c.publisher.count, list[0], c.deliverer.latestTag(), prefetched)
 	} else {
 		c.settler.settleAfter(c.publisher.count, list, how)
 	}
@@ -216,41 +220,4 @@ func (c *Channel) Flush(ctx context.Context) error {
 		return err
 	}
 	return c.settler.requested.wait(ctx)
-}
-
-// Close finishes the publishes and settles of the channel, cancels its consumers, and returns its unacked
-// messages to their queues, with those without acks that the socket has not taken. lost says that the client
-// is gone without a word. If ctx ends first, the caller must end the session, which returns the rest.
-func (c *Channel) Close(ctx context.Context, lost bool) {
-	c.shared.open.remove(c)
-	c.deliverer.stop()
-	_ = c.tx.rollback()          // fails only if there is no transaction
-	_ = c.Flush(c.link.Flushing) // the publisher has reported its failure
-	c.consumers.cancelAll(ctx)
-
-	c.settler.settleNow(c.deliverer.removeUnwritten(), giveBack)
-	held := append(c.settler.withdraw(), c.deliverer.removeAll()...)
-	overdue, held := c.deliverer.splitOverdue(held)
-	c.settler.settleNow(overdue, timedOut)
-	if lost && len(overdue) == 0 {
-		var oldest []unacked
-		oldest, held = splitOldest(held)
-		c.settler.settleNow(oldest, crash)
-	}
-	c.settler.settleNow(held, giveBack)
-	c.settler.close(ctx)
-}
-
-// splitOldest returns the first message of each consumer, and the others.
-func splitOldest(list []unacked) (oldest, others []unacked) {
-	seen := map[*consumer]bool{}
-	for _, u := range list {
-		if u.consumer == nil || seen[u.consumer] {
-			others = append(others, u)
-		} else {
-			oldest = append(oldest, u)
-			seen[u.consumer] = true
-		}
-	}
-	return oldest, others
 }

@@ -41,9 +41,10 @@ type consumer struct {
 
 	requestedDone, automaticDone func(error) // see settler
 
-	// The mutex of the settler guards these. See rejects.go.
-	cancelled  bool   // by the client
-	countedTag uint64 // the reject that has counted as a failure at the cancel, or 0
+	// Only the channel's calls use these. See rejects.go and close.go.
+	finishedJob bool   // the client has settled a message that it had not only prefetched
+	cancelled   bool   // by the client
+	countedTag  uint64 // the reject that has counted as a failure at the cancel, or 0
 
 	// The mutex of the deliverer guards the rest.
 	state       consumerState

@@ -205,7 +205,7 @@ func TestConsume(t *testing.T) {
 			p.must(p.Close())
 			require.Equal(t, []int{0, 0, 0}, p.failures())
 		},
-		"a lost connection counts for the oldest message of a consumer": func(t *testing.T, p *program) {
+		"a lost connection counts for the oldest get, and the oldest message of a consumer": func(t *testing.T, p *program) {
 			p.send("abcde")
 			p.get()
 			deliveries := p.consume(p.queue, "", false)
@@ -214,7 +214,7 @@ func TestConsume(t *testing.T) {
 			p.ready()
 			p.must(p.socket.Close())
 			p.eventually("all are back", func() bool { return p.info().Ready == 4 })
-			require.Equal(t, []int{0, 1, 0, 0}, p.failures())
+			require.Equal(t, []int{1, 1, 0, 0}, p.failures())
 		},
 		"a message can be acked after its consumer is cancelled": func(t *testing.T, p *program) {
 			p.send("a")

@@ -261,6 +261,13 @@ func (d *deliverer) latestTag() uint64 {
 	return d.lastTag
 }
 
+// holdsOlder reports whether a message with a lower tag is unacked.
+func (d *deliverer) holdsOlder(tag uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.tags.list) > 0 && d.tags.list[0].tag < tag
+}
+
 func (d *deliverer) removeAll() []unacked {
 	d.mu.Lock()
 	defer d.mu.Unlock()

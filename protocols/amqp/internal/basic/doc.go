@@ -13,6 +13,7 @@
 //   - settler.go acks and returns messages. get.go does so for those of basic.get. autoack.go
 //     decides when a message that was sent without acks is acked.
 //   - rejects.go tells the rejects of a consumer that stops from failures.
+//   - close.go returns the messages of a channel that ends, and decides which of them count a failure.
 //   - timeout.go closes the channel when a message stays unacked for too long.
 //   - tx.go is the transaction.
 //

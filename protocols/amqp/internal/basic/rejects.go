@@ -11,6 +11,8 @@ import "time"
 //   - The rejects that follow it closely are held. The cancel of their consumer returns them without a failure.
 //     Any other method, or the end of their wait, sends them as failures.
 //   - After the cancel, the rejects of messages behind the one that has counted are no failures either.
+//   - While an older message of the channel is unacked, the handler has stopped at that one (see close.go). Then the
+//     first reject is held too, and after the cancel neither a reject nor a nack counts.
 
 const (
 	// shortRunWait is how long a few rejects are held.
@@ -27,7 +29,7 @@ const (
 // The settler's mutex guards it.
 type rejectRun struct {
 	consumer *consumer
-	counted  uint64    // the tag of the first reject
+	counted  uint64    // the tag of the reject that was sent at once, or 0
 	held     []unacked // the others
 	after    uint64    // number of publishes before the run
 	timer    *time.Timer
@@ -46,26 +48,42 @@ func (r *rejectRun) timeLeft() time.Duration {
 	return wait - time.Since(r.began)
 }
 
-// requeueRejected returns the message of a consumer after basic.reject with requeue, as soon as a number of
-// publishes are done. lastTag is the latest tag of the channel.
-func (s *settler) requeueRejected(publishes uint64, u unacked, lastTag uint64) {
+// mayBePrefetched reports whether a settle may come from a library that stops a consumer, and returns a message
+// that has waited behind an unacked one.
+func (c *Channel) mayBePrefetched(list []unacked, how action) bool {
+	if len(list) != 1 || list[0].consumer == nil {
+		return false
+	}
+	mayStop := how == requeueOne || (how == requeue && list[0].consumer.cancelled)
+	return mayStop && c.deliverer.holdsOlder(list[0].tag)
+}
+
+// requeueRejected returns the message of a consumer that may be stopping, as soon as a number of publishes are
+// done. lastTag is the latest tag of the channel, and prefetched the result of mayBePrefetched.
+func (s *settler) requeueRejected(publishes uint64, u unacked, lastTag uint64, prefetched bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := u.consumer
-	if r := s.run; r != nil && r.consumer == c && u.tag <= r.lastTag {
+	if r := s.run; r != nil && (r.consumer != c || u.tag > r.lastTag) {
+		s.endRun()
+	}
+	if s.run == nil && !c.cancelled {
+		r := &rejectRun{consumer: c, after: publishes, began: time.Now(), lastTag: lastTag}
+		r.timer = time.AfterFunc(shortRunWait, func() { s.checkRun(r) })
+		s.run = r
+	}
+	how := requeue
+	switch r := s.run; {
+	case r != nil && (prefetched || r.counted != 0):
 		if len(r.held) == 0 {
 			r.began, r.lastTag = time.Now(), lastTag
 		}
 		r.held = append(r.held, u)
 		return
-	}
-	s.endRun()
-	how := requeue
-	switch {
-	case !c.cancelled:
-		r := &rejectRun{consumer: c, counted: u.tag, after: publishes, began: time.Now(), lastTag: lastTag}
-		r.timer = time.AfterFunc(shortRunWait, func() { s.checkRun(r) })
-		s.run = r
+	case r != nil:
+		r.counted = u.tag
+	case prefetched:
+		how = giveBack
 	case c.countedTag == 0:
 		c.countedTag = u.tag
 	case u.tag > c.countedTag:

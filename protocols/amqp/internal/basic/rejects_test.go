@@ -76,13 +76,34 @@ func TestTheRejectsOfAConsumerThatStopsCountOneFailure(t *testing.T) {
 			p.must(p.Cancel("c", false))
 			require.Equal(t, 2999, p.ready())
 		},
-		"but a job that fails after the cancel counts too": func(t *testing.T, p *program) {
+		"the job that fails after the cancel": func(t *testing.T, p *program) {
 			needsRealTime(t)
 			p.prefetch("abcd")
 			p.requeue(2, 4)
 			p.must(p.Cancel("c", false))
 			p.requeue(1, 1)
-			p.expectLeft("cd", 2)
+			p.expectLeft("bcd", 1)
+		},
+		"the oldest if it is rejected last": func(t *testing.T, p *program) {
+			needsRealTime(t)
+			p.prefetch("abcd")
+			p.requeue(2, 4)
+			p.requeue(1, 1)
+			p.must(p.Cancel("c", false))
+			p.expectLeft("bcd", 1)
+		},
+		"the job whose handler has raised": func(t *testing.T, p *program) {
+			needsRealTime(t)
+			p.prefetch("abcdefghijkl")
+			p.requeue(2, 12)
+			p.must(p.Cancel("c", false))
+			p.must(p.Close())
+			p.other().expectLeft("bcdefghijkl", 1)
+		},
+		"but all count behind an unacked message without a cancel": func(_ *testing.T, p *program) {
+			p.prefetch("abc")
+			p.requeue(2, 3)
+			p.eventually("both have failed", func() bool { return p.info().Dead == 2 })
 		},
 		"but all count without a cancel": func(_ *testing.T, p *program) {
 			p.prefetch("abcdefghijkl")

@@ -19,6 +19,7 @@ const (
 	requeue           // it returns, with a failure
 	requeueOne        // the same, by basic.reject, unless its consumer is stopping: see rejects.go
 	crash             // it returns with a failure, because its consumer was lost
+	abandoned         // the same, because its consumer has closed during its first job
 	timedOut          // the same, because its consumer has held it for too long
 	giveBack          // it returns without a failure
 	unstarted         // the same, and the client has never seen it
@@ -34,6 +35,7 @@ var nacks = [...][]client.NackOption{
 	requeue:    {client.WithError(requeueText)},
 	requeueOne: {client.WithError(requeueText)},
 	crash:      {client.WithError("the connection of its AMQP consumer was lost")},
+	abandoned:  {client.WithError("its AMQP consumer closed the channel before its first ack")},
 	timedOut:   {client.WithError("its AMQP consumer did not ack it within the consumer timeout")},
 	giveBack:   {client.WithReason(client.ReasonShutdown)},
 	unstarted:  {client.WithReason(client.ReasonUnstarted)},

@@ -88,7 +88,7 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 		for i := range count {
 			require.Equal(t, strconv.Itoa(i), amqptest.Receive(t, socket.bodies))
 		}
-		ch.Close(ctx, false)
+		ch.Close(ctx, basic.ClosedByBroker)
 		require.Empty(t, socket.bodies)
 		require.Zero(t, link.HeldBack.Small.Held())
 		require.Zero(t, b.Connections.Used())
