@@ -23,6 +23,7 @@ import (
 const (
 	faultsBegin = 30 * time.Second // of an outage, a backlog, or a worker's fault
 	failTime    = 5 * time.Millisecond
+	restartTime = time.Second
 	roundTrip   = 4 * time.Millisecond
 )
 
@@ -57,6 +58,8 @@ type situation struct {
 	hung       int           // workers that settle nothing from faultsBegin on
 	lease      time.Duration // 0: leases do not run out, as in AMQP
 	crashes    float64       // share of the failures that end the worker's session
+	raises     bool          // a failure ends an AMQP worker, which closes in order
+	dies       bool          // the same, but its connection is lost
 	reconnects bool          // a worker starts a new consumer after each failure
 	rejects    bool          // without requeue
 	downstream bool
@@ -85,6 +88,7 @@ type worker struct {
 	number   int
 	consumer uint32
 	busy     bool
+	hasAcked bool // with this consumer
 	buffer   []Effect
 	done     []Effect // and not acked yet
 	handled  int      // acked messages
@@ -255,6 +259,7 @@ func (w *workerSim) connect(k *worker) {
 
 func (w *workerSim) consume(k *worker) command.Command {
 	k.consumer++
+	k.hasAcked = false
 	return &command.Consume{OpHeader: k.op(), Queue: "q", Consumer: k.consumer, CreditMessages: w.prefetch, Concurrency: 1}
 }
 
@@ -298,6 +303,8 @@ func (w *workerSim) start(k *worker) {
 		switch {
 		case ok:
 			k.done = append(k.done, batch...)
+		case w.raises || w.dies:
+			w.restart(k, batch)
 		case w.random.Float64() < w.crashes:
 			w.apply(&command.DetachNode{Node: fmt.Sprint("n", k.number)})
 			w.connect(k)
@@ -311,6 +318,21 @@ func (w *workerSim) start(k *worker) {
 		k.busy = false
 		w.start(k)
 	})
+}
+
+// restart ends the consumer of a worker that has failed, as the end of an AMQP channel does, and starts another.
+func (w *workerSim) restart(k *worker, batch []Effect) {
+	var items []api.SettleItem
+	for _, e := range slices.Concat(k.done, batch, k.buffer) {
+		items = append(items, api.SettleItem{Action: api.ActionNack, Reason: api.ReasonShutdown, Incarnation: e.Incarnation, Place: e.Place, Token: e.Token})
+	}
+	if w.dies || !k.hasAcked {
+		items[0].Reason = api.ReasonMessage
+	}
+	k.done, k.buffer = nil, nil
+	w.wasted += len(batch)
+	w.apply(&command.Cancel{OpHeader: k.op(), Consumer: k.consumer}, &command.Settle{OpHeader: k.op(), Items: items})
+	w.after(restartTime, func() { w.apply(w.consume(k)) })
 }
 
 func (w *workerSim) settle(k *worker, batch []Effect, ok bool) {
@@ -341,6 +363,7 @@ func (w *workerSim) settle(k *worker, batch []Effect, ok bool) {
 		case verdicts == nil || verdicts[i].Code == api.CodeOK:
 			w.jobs[e.Place].acked = w.now
 			k.handled++
+			k.hasAcked = true
 		}
 	}
 }
