@@ -38,6 +38,7 @@ type Budget struct {
 	LargeReads Pool // that the node reads for itself or for another node; no slow client holds them
 
 	displacer atomic.Pointer[Displacer]
+	displaced atomic.Bool // since the last NoteHeap; it may have hit the only connection whose publish rested
 
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed

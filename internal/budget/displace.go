@@ -30,6 +30,7 @@ func (b *Budget) Admit(user string, take func() bool) bool {
 		if ended == nil {
 			break
 		}
+		b.displaced.Store(true)
 		for last := false; !last && time.Now().Before(deadline); {
 			last = ended()
 			time.Sleep(displacePoll) // also after the end, which the broker notices a moment later

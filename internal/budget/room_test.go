@@ -87,7 +87,15 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	}
 	blocked.Rest(1)
 	require.False(t, fill())
-	require.Greater(t, b.Connections.Used(), int64(16*mib))
-	blocked.Close()
+	require.Greater(t, b.Connections.Used(), int64(8*mib))
+	require.False(t, b.NoteHeap((150+30)*mib+b.Connections.Used(), b.Memory), "the copies of a large message fit")
+
+	b.SetDisplacer(func(string, int) func() bool {
+		blocked.Close()
+		return func() bool { return true }
+	})
+	require.True(t, b.Admit("", func() bool { return b.Publishes.Resting() == 0 }))
+	b.NoteHeap(150*mib+b.Connections.Used(), b.Memory)
+	require.Zero(t, b.Connections.Admits(100<<10), "the next publisher has not been refused yet")
 	require.True(t, fill(), "other connections may use all memory")
 }

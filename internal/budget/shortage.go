@@ -156,9 +156,11 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	if b.Memory > 0 && !b.heapHigh.Load() {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
 		free, most := limit-limit/4-live, b.Memory/connectionsPart
-		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced an eighth earlier.
-		if b.weighsOnHeap(messages) && b.Publishes.Resting()+b.LargeIn.Resting() > 0 {
-			if free -= limit / 8; free <= 0 {
+		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier. With
+		// the reserve, they leave an eighth for the copies of large messages that others publish.
+		blocked := b.displaced.Swap(false) || b.Publishes.Resting()+b.LargeIn.Resting() > 0
+		if blocked && b.weighsOnHeap(messages) {
+			if free -= limit/8 + b.Memory/latePart; free <= 0 {
 				most = b.Connections.Limit()
 			}
 		}

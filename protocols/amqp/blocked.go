@@ -19,11 +19,14 @@ import (
 //
 // A hold depends on the bindings, the headers and on whether the publisher is a worker, so only the leader knows
 // which publishes it refuses. The door asks it, without the body, but only while the pool is short and
-// the shard blocks some connection.
+// the shard blocks some connection, or if a producer's publish alone needs more than all blocked ones may keep.
 
 const (
 	// smallBytes is the memory of a publish that seldom has to yield, if it is the only one of its connection.
 	smallBytes = 16 << 10
+	// blockedPart is the part of a pool for blocked publishes. It is small, because a backlog that is held
+	// for its memory leaves little room below the node's alarm.
+	blockedPart = 16
 	// askPause is how often the leader is asked about a publish that it refuses. The block lasts longer.
 	askPause = time.Second
 	// yieldPause is how often a publish that is held back looks again.
@@ -137,7 +140,9 @@ func (c *connection) displace(departed bool) {
 // single small publish, behind which acks of other channels may wait in the socket.
 func (c *connection) yields(a *budget.Account, lacks int) bool {
 	ch, pool := c.reading, a.Pool()
-	if ch == nil || !isShort(pool, lacks) || (ch.transacts && ch.consumes.Load()) {
+	huge := pool == &c.port.o.Budget.LargeIn && int64(lacks) > pool.Limit()/blockedPart && !c.channels.consumes()
+	short := isShort(pool, lacks)
+	if ch == nil || (!huge && !short) || (ch.transacts && ch.consumes.Load()) {
 		return false
 	}
 	if a.Held()+lacks <= smallBytes && (pool.Used() < pool.Limit()/8*5 || c.channels.consumes()) {
@@ -145,13 +150,15 @@ func (c *connection) yields(a *budget.Account, lacks int) bool {
 	}
 	m := &ch.content.publish
 	cause := c.port.blocked.cause(c.principal.User, c.vhost.Map(cmp.Or(m.Exchange, m.RoutingKey)))
-	return cause == api.CauseRate || (cause != api.CauseNone && c.leaderRefuses(&ch.content))
+	if cause == api.CauseRate {
+		return short
+	}
+	return (huge || cause != api.CauseNone) && c.leaderRefuses(&ch.content)
 }
 
-// isShort reports whether a pool has no more bytes for blocked publishes. They get only a sixteenth of it, because
-// a backlog that is held for its memory leaves little room below the node's alarm.
+// isShort reports whether a pool has no more bytes for blocked publishes.
 func isShort(p *budget.Pool, lacks int) bool {
-	return p.Spare() <= lacks || p.Resting() > p.Limit()/16
+	return p.Spare() <= lacks || p.Resting() > p.Limit()/blockedPart
 }
 
 // question is a publish about which the leader was asked.
@@ -185,6 +192,7 @@ func (c *connection) leaderRefuses(m *content) bool {
 // awaitTurn waits until it has the memory of a publish that need not yield. It returns false if the
 // connection ends first.
 func (c *connection) awaitTurn(a *budget.Account, bytes int) bool {
+	rests := false
 	for {
 		if !c.yields(a, bytes) {
 			if !a.Wait(c.ending, bytes) {
@@ -194,6 +202,11 @@ func (c *connection) awaitTurn(a *budget.Account, bytes int) bool {
 				return true
 			}
 			a.Give(bytes)
+		}
+		if !rests { // the publish holds nothing, but Budget.NoteHeap must know that publishers are blocked
+			rests = true
+			a.Rest(1)
+			defer a.Rest(-1)
 		}
 		select {
 		case <-time.After(yieldPause):

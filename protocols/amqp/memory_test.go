@@ -268,8 +268,22 @@ func TestInterleavedLargeMessagesWaitNeitherForEachOtherNorForSmallOnes(t *testi
 		for _, c := range all {
 			c.write(message(2, "small", "x"), message(2, "k", strings.Repeat("x", 2<<20)), frame.AppendBody(nil, 1, make([]byte, largeBody), frameMax))
 		}
-		require.Len(s, s.happened(), 3*len(all))
+		require.Len(s, s.happened(), 4*len(all), "three publishes and a question each")
 		require.Zero(s, b.LargeIn.Used())
+	})
+}
+
+func TestTheFirstLargePublishToAHeldQueueStaysInItsSocket(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		pool, c := &s.port.o.Budget.LargeIn, s.connect(noHeartbeats)
+		c.write(method(1, &frame.BasicPublish{RoutingKey: "alarm"}), header(1, largeBody))
+		synctest.Wait()
+		require.Zero(s, pool.Used())
+		require.Positive(s, pool.Resting(), "the budget knows of the blocked publisher")
+		next[*frame.ConnectionBlocked](c, 0)
+
+		s.connect(usual).write(message(1, "beside", strings.Repeat("x", largeBody)))
+		require.Contains(s, s.happened(), "publish beside xxxxxxxxxx")
 	})
 }
 
@@ -279,7 +293,7 @@ func TestHalfSentLargeMessagesLoseTheirMemoryWhenOthersNeedIt(t *testing.T) {
 			s.connect(usual).write(publish, header(1, largeBody))
 		}
 		s.connect(usual).write(message(1, "whole", strings.Repeat("x", largeBody)))
-		require.Empty(s, s.happened())
+		require.Equal(s, []string{"asked about whole"}, s.happened())
 		time.Sleep(20 * budget.StallTime)
 		require.Contains(s, s.happened(), "publish whole xxxxxxxxxx")
 	})
