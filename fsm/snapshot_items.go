@@ -498,6 +498,9 @@ func (f *frameWriter) consumer(c *consumer) bool {
 	if f.version.ProbesWithoutResults() {
 		b = c.breaker.append(b, f.version)
 	}
+	if a := c.absence; f.version.AwaitsConsumers() {
+		b = wire.AppendUint(wire.AppendUint(wire.AppendInt(b, a.until), uint64(a.messages)), uint64(a.bytes))
+	}
 	if c.isTake() { // the reader recognizes a take by its session, which is 0
 		b = wire.AppendString(wire.AppendString(b, c.taker.User), c.taker.Door)
 		if f.version.TiesSessions() {
@@ -525,6 +528,10 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
 	if s.version.ProbesWithoutResults() {
 		y.breaker = x.breaker(c, timerConsumerBreaker, y.serial)
+	}
+	if s.version.AwaitsConsumers() {
+		s.timers.move(timerAwaited, y.serial, &y.absence.until, readDeadline(c))
+		y.absence.messages, y.absence.bytes = c.Uint32(), c.Uint32()
 	}
 	if y.session == 0 && s.version.AllowsTakes() { // a take (take.go) belongs to a user, not to a session
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}

@@ -142,3 +142,6 @@ func (x *End) fields(f *codec) {
 	f.session(&x.Session, &x.Connection)
 	f.uint(&x.Epoch)
 }
+
+// AwaitsConsumers reports whether queues wait for the consumers that a new leader or a lost node has detached.
+func (v Version) AwaitsConsumers() bool { return v >= 7 }

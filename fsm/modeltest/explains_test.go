@@ -86,12 +86,12 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 	if q.subscription != nil {
 		m.topicRefuses(q, largest, &all)
 	}
-	use := q.readyUse()
+	use := q.beyondAwaited(q.readyUse())
 	connected := slices.ContainsFunc(q.consumers, func(c *consumer) bool { return c.session.attached() && !c.closing })
 	all.add(q.lifetime.owner != nil && !connected, fsm.ExplainedCause{Kind: api.ExplainOwned})
 	held, most := uint64(len(q.messages)), q.settings
 	all.add((most.MaxMessages > 0 && held >= most.MaxMessages) || (most.MaxBytes > 0 && q.bytes() >= most.MaxBytes), fsm.ExplainedCause{Kind: api.ExplainFull, Count: held})
-	all.add(m.refusesPublish(q, 1) != api.CauseNone || q.readyLimitAt(amount{use.messages + 1, use.bytes + 1}) != api.CauseNone, fsm.ExplainedCause{Kind: api.ExplainReadyLimit, Count: use.messages})
+	all.add(m.refusesPublish(q, 1) != api.CauseNone || q.readyLimitAt(amount{use.messages + 1, use.bytes + 1}) != api.CauseNone, fsm.ExplainedCause{Kind: api.ExplainReadyLimit, Count: q.readyUse().messages})
 	all.add(q.lifetime.overdue || q.lifetime.endsAt != 0, fsm.ExplainedCause{Kind: api.ExplainUnused})
 	return all
 }

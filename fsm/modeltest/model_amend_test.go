@@ -177,7 +177,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
 	full := m.refusesReady(to, msg.size())
-	if use := to.readyUse(); needsRoom {
+	if use := to.beyondAwaited(to.readyUse()); needsRoom {
 		full = to.readyLimitAt(amount{use.messages + 1, use.bytes + msg.size()})
 	}
 	if cause := cmp.Or(to.fits(msg.size()), full); cause != api.CauseNone {

@@ -334,11 +334,11 @@ func (q *queue) nextActive() (oldest *consumer) {
 	if !q.settings.Exclusive {
 		return nil
 	}
-	if a := q.active; a != nil && a.queue == q && ((a.session.attached() && !a.closing) || len(a.held) > 0) && q.hasConsumer(a) {
+	if a := q.active; a != nil && a.queue == q && (a.expected() || len(a.held) > 0) && q.hasConsumer(a) {
 		return a
 	}
 	for _, c := range q.consumers {
-		if c.session.attached() && !c.closing && (oldest == nil || c.serial < oldest.serial) {
+		if c.expected() && (oldest == nil || c.serial < oldest.serial) {
 			oldest = c
 		}
 	}

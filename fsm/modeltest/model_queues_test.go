@@ -160,7 +160,7 @@ func (m *Model) delete(x *command.QueueDelete) Outcome {
 	messages := uint64(len(q.messages) + len(q.dlq.messages))
 	consumers := uint64(0)
 	for _, c := range slices.Concat(q.consumers, q.dlq.consumers) {
-		if m.version < 2 || c.session.attached() || len(c.held) > 0 {
+		if m.version < 2 || c.session.attached() || c.awaited() || len(c.held) > 0 {
 			consumers++
 		}
 	}

@@ -80,7 +80,7 @@ func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Ou
 
 // hasResponder reports whether a connected consumer could get the request.
 func (q *queue) hasResponder() bool {
-	return slices.ContainsFunc(q.consumers, func(c *consumer) bool { return c.session.attached() && !c.closing })
+	return slices.ContainsFunc(q.consumers, (*consumer).expected)
 }
 
 // requestOf returns the request that waits for a message, and its session.

@@ -57,7 +57,7 @@ func (m *Model) attach(x *command.Attach) Outcome {
 		s.process = command.Process{Node: x.Node, Boot: x.Boot}
 	}
 	for _, c := range s.consumerList() {
-		c.taken, c.untaken, c.timerAt = c.assigned, nil, 0
+		c.taken, c.untaken, c.timerAt, c.awaitedUntil = c.assigned, nil, 0, 0
 		for _, held := range c.held {
 			held.deadline = max(held.deadline, m.clock.LeaseMillis+held.leaseMillis/2)
 			c.setTimer(held.deadline)
@@ -90,7 +90,19 @@ func (m *Model) detachSession(s *session, grace int64) {
 	m.stopDeliveries(s)
 	s.graceEnd = m.clock.LeaseMillis + grace
 	s.idleEnd = m.clock.LeaseMillis + max(grace, s.idle)
+	if m.version >= 7 && grace == api.GraceNodeMillis {
+		for _, c := range s.consumers {
+			c.awaitedUntil = m.clock.LeaseMillis + api.AwaitConsumerMillis
+			free := max(0, int(c.options.CreditMessages)-len(c.held)-len(c.untaken))
+			bytes := uint64(c.options.CreditBytes)
+			c.awaitedCredit = onlyIf(free > 0 && c.queue.mayReceive(c), amount{uint64(free), bytes - min(bytes, c.heldBytes())})
+		}
+	}
 }
+
+func (c *consumer) awaited() bool { return c.awaitedUntil != 0 && !c.closing }
+
+func (c *consumer) expected() bool { return c.awaited() || (c.session.attached() && !c.closing) }
 
 // detachNode detaches the sessions that are attached through a node, or all sessions, and
 // returns their number.
@@ -149,7 +161,7 @@ func (m *Model) end(x *command.End) Outcome {
 func (m *Model) stopDeliveries(s *session) {
 	s.node = ""
 	for _, c := range s.consumerList() {
-		c.timerAt = 0
+		c.timerAt, c.awaitedUntil = 0, 0
 		m.unreserve(c)
 	}
 }

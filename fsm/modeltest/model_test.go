@@ -204,6 +204,9 @@ type session struct {
 
 // consumer is a consumer. It has its unsettled messages in the order of their delivery.
 type consumer struct {
+	awaitedUntil  int64 // after the loss of its leader or node; 0: it is not awaited
+	awaitedCredit amount
+
 	session  *session
 	number   uint32
 	serial   uint64

@@ -218,6 +218,7 @@ func (m *Model) earliest() (do func()) {
 			consider(b.until, 6, int64(q.id), func() { m.endPause(b) })
 		}
 		for _, c := range q.consumers {
+			consider(c.awaitedUntil, 16, int64(c.serial), func() { c.awaitedUntil = 0 })
 			if b := c.breaker; b != nil {
 				consider(b.until, 15, int64(c.serial), func() {
 					m.endPause(b)

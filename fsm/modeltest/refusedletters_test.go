@@ -59,7 +59,7 @@ func (m *Model) trimRefused(q *queue, deliver func(*queue)) {
 		return
 	}
 	due := false // also if the entry may drop no more
-	for ; q.readyLimitAt(q.withRefused(q.readyUse())) != api.CauseNone; m.work.trimmed++ {
+	for ; q.readyLimitAt(q.withRefused(q.beyondAwaited(q.readyUse()))) != api.CauseNone; m.work.trimmed++ {
 		i := slices.IndexFunc(q.dlq.messages, func(msg *message) bool { return msg.countsAsRefused() && msg.death.Reason == api.DeathOverflow })
 		due = due || i >= 0
 		if i < 0 || m.work.trimmed >= m.bounds.Evictions+m.arrived {

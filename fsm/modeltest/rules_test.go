@@ -175,6 +175,16 @@ func (q *queue) readyUse() (a amount) {
 	return a
 }
 
+// beyondAwaited returns the part of the ready messages for which the awaited consumers had no credit.
+func (q *queue) beyondAwaited(a amount) amount {
+	for _, c := range q.consumers {
+		if c.awaited() {
+			a = amount{a.messages - min(a.messages, c.awaitedCredit.messages), a.bytes - min(a.bytes, c.awaitedCredit.bytes)}
+		}
+	}
+	return a
+}
+
 func (q *queue) readyLimitAt(a amount) api.Cause {
 	switch r := q.options.rules; {
 	case r.MaxReady.Set && a.messages > r.MaxReady.Max:
@@ -186,7 +196,7 @@ func (q *queue) readyLimitAt(a amount) api.Cause {
 }
 
 func (q *queue) overfull() bool {
-	return !q.options.rules.RefuseWhenFull && q.readyLimitAt(q.readyUse()) != api.CauseNone
+	return !q.options.rules.RefuseWhenFull && !slices.ContainsFunc(q.consumers, (*consumer).awaited) && q.readyLimitAt(q.readyUse()) != api.CauseNone
 }
 
 // refusesReady returns the limit of ready messages at which a queue refuses a message. In an operation
@@ -202,7 +212,7 @@ func (m *Model) refusesReady(q *queue, size uint64) api.Cause {
 // readyUse returns the messages that count as ready for a queue that refuses at its limits.
 func (m *Model) readyUse(q *queue) amount {
 	if !m.attempting {
-		return q.readyUse()
+		return q.beyondAwaited(q.readyUse())
 	}
 	return amount{q.readyBefore.messages + q.stored.messages + q.readied.messages, q.readyBefore.bytes + q.stored.bytes + q.readied.bytes}
 }

@@ -86,6 +86,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 			await(q.breaker.until)
 		}
 		for _, c := range q.consumers {
+			await(c.awaitedUntil)
 			if c.breaker != nil {
 				await(c.breaker.until)
 			}

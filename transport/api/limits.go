@@ -95,6 +95,10 @@ const (
 	GraceConnectionMillis = 5_000
 	GraceNodeMillis       = 30_000
 
+	// AwaitConsumerMillis is how long a queue waits for a consumer that has lost its leader or node, before it
+	// drops messages above its length limit or chooses another active consumer.
+	AwaitConsumerMillis = 3_000
+
 	// ReservationMillis is the longest time for which a consumer gets no messages, so that it becomes
 	// idle for one that is suspected of a crash.
 	ReservationMillis = 5_000
