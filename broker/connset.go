@@ -150,6 +150,12 @@ func (s *connSet) find(number uint32) *conn {
 	return nil
 }
 
+func (s *connSet) isDraining() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.draining
+}
+
 // drain implements Broker.Drain.
 func (s *connSet) drain(ctx context.Context) error {
 	s.mu.Lock()

@@ -45,6 +45,10 @@ func (m *manager) rest(now time.Time) {
 	if waitsForFirstAttach || m.busy() {
 		return
 	}
+	// A protocol's connection has nothing to dial, and messages with a short TTL would expire during its rest.
+	if m.opts.fixed && len(m.consumers) > 0 {
+		return
+	}
 	most := restMax
 	if len(m.consumers) > 0 {
 		most = restWaiting

@@ -130,6 +130,23 @@ func TestUnusedConnectionsDialLater(t *testing.T) {
 	})
 }
 
+func TestAFixedSessionWithAConsumerDoesNotRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1", "n2")
+		conn := c.connect(WithFixedSession(func(string) {}))
+		defer conn.Close()
+		consume(t, conn, new(gather).handle)
+		synctest.Wait()
+		at := c.attachTimes()
+		c.setLeader("n2")
+		c.setDown("n1", true)
+		time.Sleep(restMax)
+		if after := at(conn); after == 0 || after > restMin/2 {
+			t.Errorf("it attached after %v", after)
+		}
+	})
+}
+
 // TestRestEndsWithWork: a resting client connects at once when the program uses it.
 func TestRestEndsWithWork(t *testing.T) {
 	for name, work := range map[string]func(*testing.T, *Conn){

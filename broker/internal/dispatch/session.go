@@ -76,11 +76,11 @@ func (h *Handle) DrawConnection() { h.connection.Store(1 + rand.Uint32N(math.Max
 func (h *Handle) Remove() { h.dispatcher.sessions.remove(h) }
 
 // Detach removes the handle and detaches its session, because the client is gone.
-func (h *Handle) Detach() {
+func (h *Handle) Detach(cause command.DetachCause) {
 	h.Remove()
 	if d := h.dispatcher; !h.Ended() { // an ended session has nothing to detach
 		d.submitOwn(newOwn(h.Session, &command.Detach{
-			Session: h.Session, Connection: h.Connection(), Epoch: h.Epoch, Node: d.node.o.Node, Cause: command.DetachConnection,
+			Session: h.Session, Connection: h.Connection(), Epoch: h.Epoch, Node: d.node.o.Node, Cause: cause,
 		}))
 	}
 }
