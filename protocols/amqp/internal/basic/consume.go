@@ -99,6 +99,9 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 		q, _ := s.link.Client.Queue(ctx, c.from.native) // if it fails, starting the consumer says why
 		start = startOf(&q)
 		c.acksLate = start == firstCredit && allowsLateAcks(&q) // a queue that drops needs all of the credit
+
+		// With automatic acks a prefetch is no limit, but it says how large a burst can be.
+		start = min(max(start, s.perConsumer, s.perChannel), burstCredit)
 	}
 	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), start)
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)

@@ -137,6 +137,19 @@ func TestConsume(t *testing.T) {
 				p.expect(deliveries, many)
 			}
 		},
+		"with automatic acks a prefetch raises the first credit, and never lowers it": func(t *testing.T, p *program) {
+			for name, c := range map[string]struct{ prefetch, burst int }{".low": {1, 50}, ".high": {1000, 1000}} {
+				q := p.withQueue(name, nil)
+				p.must(p.Qos(c.prefetch, 0, false))
+				deliveries := p.consume(q.queue, "", true)
+				q.must(q.Tx())
+				for range c.burst {
+					q.publish(amqp.Publishing{Body: []byte("m"), Expiration: "0"})
+				}
+				q.must(q.TxCommit())
+				p.expect(deliveries, strings.Repeat("m", c.burst))
+			}
+		},
 		"without a prefetch a consumer holds many messages": func(t *testing.T, p *program) {
 			many := strings.Repeat("m", 3000)
 			p.send(many)

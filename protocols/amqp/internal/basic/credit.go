@@ -22,6 +22,8 @@ const (
 	// The credit of a session grows up to these sums, so that some is left for new consumers.
 	shareWithoutPrefetch = api.MaxSessionCredit / 2
 	shareWithPrefetch    = api.MaxSessionCredit * 15 / 16
+	// burstCredit is the highest first credit with automatic acks. It leaves most of the share to other consumers.
+	burstCredit = shareWithoutPrefetch / 4
 	// Beyond the first share a new consumer gets this part of the rest, so that 1,024 consumers fit.
 	scarcePart = 256
 
@@ -122,6 +124,11 @@ func newCredit(pool *creditPool, memory *budget.Account, window, limit, start in
 	n := pool.takeFirst(cmp.Or(limit, start))
 	c := &credit{pool: pool, memory: memory, least: max(start, plainCredit), window: window, limit: limit, reserved: min(n, leastCredit)}
 	c.grow(n-c.reserved, quartersUnused)
+	// If the node lacks the memory for a large start, try smaller ones.
+	for limit == 0 && c.reserved < n && n > firstCredit {
+		n = max(n/2, firstCredit)
+		c.grow(pool.take(n-c.reserved, shareWithoutPrefetch), quartersUnused)
+	}
 	c.wanted = allowance{c.reserved, window}
 	c.granted = c.wanted
 	return c

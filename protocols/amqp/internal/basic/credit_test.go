@@ -163,6 +163,14 @@ func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 	})
 }
 
+func TestALargeStartShrinksToTheSpareMemory(t *testing.T) {
+	memory, pool := &budget.New(budget.Options{Memory: 32 << 20}).Connections, &creditPool{}
+	n := newCredit(pool, memory.Open(nil), maxWindow, 0, burstCredit).first().messages
+	require.GreaterOrEqual(t, n, idleCredit)
+	require.Less(t, n, burstCredit)
+	require.Equal(t, n, pool.used)
+}
+
 func TestAConsumerOnAFullNodeHasPaidForItsCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pool := &budget.New(budget.Options{Memory: 32 << 20}).Connections
