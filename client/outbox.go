@@ -141,6 +141,10 @@ func (o *outbox) pushLocked(to sendQueueKey, a *routed.Address, m *record.Messag
 	} else {
 		o.runs = appendRun(o.runs, b, i)
 	}
+	if m.DedupID != "" && len(o.settles.waiting) > 0 {
+		o.settles.urgent = true
+		signal(o.wake)
+	}
 	sq.pushed++
 	o.occupy(1, each.size)
 	o.schedule(sq)
@@ -224,7 +228,7 @@ func (o *outbox) schedule(l *sendQueue) {
 func (o *outbox) nextBatch(number uint64) payload {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for len(o.ready) > 0 {
+	for len(o.ready) > 0 && !o.settles.urgent {
 		sq := o.ready[0]
 		o.ready = o.ready[1:]
 		sq.listed = false

@@ -38,6 +38,9 @@ type Route struct {
 	Except []string
 	// ReplyQueue becomes Message.ReplyQueue for the consumers. It needs the right publish on that queue.
 	ReplyQueue string
+	// RetryOf is for the broker's AMQP port. It marks the unique jobs that the publisher is running, so that the
+	// message becomes their successor. Programs leave it nil, and publish in a Tx with the ack instead.
+	RetryOf []byte
 }
 
 // message returns the message as it is sent.
@@ -50,7 +53,8 @@ func (r *Route) message() Message {
 var emptyKey = []string{""}
 
 func (r *Route) address() routed.Address {
-	a := routed.Address{Exchange: r.Exchange, Keys: r.Keys, Except: r.Except, DelayIfDelayed: r.DelayIfDelayed, DeadLetter: r.DeadLetter}
+	a := routed.Address{Exchange: r.Exchange, Keys: r.Keys, Except: r.Except, DelayIfDelayed: r.DelayIfDelayed, DeadLetter: r.DeadLetter,
+		RetryOf: string(r.RetryOf)}
 	if len(a.Keys) == 0 {
 		a.Keys = emptyKey
 	}
@@ -147,7 +151,7 @@ func recordFor(a *routed.Address, m *Message) (record.Message, error) {
 	if a != nil {
 		// A message that was received and is routed again has the exchange and key of its first publish (its
 		// Origin). recordOf has copied them, and they are replaced here.
-		r.Exchange, r.RoutingKey, r.ReplyQueue = "", "", m.ReplyQueue
+		r.Exchange, r.RoutingKey, r.ReplyQueue, r.RetryOf = "", "", m.ReplyQueue, a.RetryOf
 		if a.Exchange != "" && r.Envelope == nil {
 			r.Exchange, r.RoutingKey = a.Exchange, a.Keys[0]
 		}
@@ -239,6 +243,6 @@ func routeOf(message []byte) (r Route, err error) {
 	a.Read(string(address))
 	r = Route{Exchange: a.Exchange, Keys: a.Keys, Except: a.Except, DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter}
 	r.Message, _, err = MessageOf(content)
-	r.ReplyQueue = r.Message.ReplyQueue
+	r.ReplyQueue, r.RetryOf = r.Message.ReplyQueue, record.RetryOf(content)
 	return r, err
 }

@@ -37,6 +37,7 @@ type settleQueue struct {
 	notBefore time.Time      // end of the pause after a refusal
 	pause     busyPause      // the length of that pause, which doubles until a settle succeeds
 	timed     []*settle      // those with a deadline, by deadline; answered ones are removed now and then
+	urgent    bool           // a message with a DedupID must not overtake the waiting ones, which may free that ID
 }
 
 // settle is one ack, nack, reject or extension of the delivery d.
@@ -122,7 +123,8 @@ func (o *outbox) nextSettles(flush bool) *settleBatch {
 	defer o.mu.Unlock()
 	n := len(o.settles.waiting)
 	paused := time.Now().Before(o.settles.notBefore)
-	keepsGrowing := !flush && len(o.settles.inFlight) >= settlesInFlight && n < settleItems
+	o.settles.urgent = o.settles.urgent && n > 0 && !paused // a refused settle holds up no message
+	keepsGrowing := !flush && !o.settles.urgent && len(o.settles.inFlight) >= settlesInFlight && n < settleItems
 	if paused || n == 0 || keepsGrowing {
 		return nil
 	}

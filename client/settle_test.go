@@ -185,3 +185,39 @@ func TestLastAcksDoNotWaitForAnswers(t *testing.T) {
 		}
 	})
 }
+
+func TestAMessageWithADedupIDDoesNotOvertakeAcks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		conn := c.connect()
+		defer conn.Close()
+		var acks, beforePublish atomic.Int32 // no ack is answered
+		c.setHook(func(_ *fakeConn, f transport.Frame) bool {
+			switch f.Op {
+			case transport.OpSettle:
+				var s transport.Settle
+				c.must(s.Decode(f.Payload))
+				acks.Add(int32(len(s.Items)))
+			case transport.OpPublish:
+				beforePublish.Store(acks.Load())
+			}
+			return f.Op == transport.OpSettle
+		})
+		consume(t, conn, func(context.Context, *Delivery) error {
+			time.Sleep(time.Millisecond)
+			return nil
+		}, WithPrefetch(6))
+		c.deliver(1, 10, false, slices.Repeat([]string{"x"}, 6)...)
+		time.Sleep(5*time.Millisecond + time.Millisecond/2)
+		expect := func(id string, want int32) {
+			c.must(conn.PublishAsync(t.Context(), "q", Message{DedupID: id}, nil))
+			synctest.Wait()
+			if n := beforePublish.Load(); n != want {
+				t.Errorf("%d acks before the message with the ID %q, want %d", n, id, want)
+			}
+		}
+		expect("", settlesInFlight)
+		expect("job", 5)
+		time.Sleep(time.Millisecond)
+	})
+}

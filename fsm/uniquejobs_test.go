@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 func publishJob(d *driver, queue, id string) Result {
@@ -73,4 +74,51 @@ func TestRequeueReadsRecordsOnlyForParkedJobs(t *testing.T) {
 	}
 	require.Len(t, d.s.RecordsToIdentify(requeue(2, parked)), 1)
 	require.Nil(t, d.s.RecordsToIdentify(requeue(3, ready)))
+}
+
+func TestRetryCopyBecomesTheSuccessorFromVersion7(t *testing.T) {
+	for _, planned := range []bool{false, true} {
+		d := newOptionsDriver(t)
+		d.ok(&command.SetVersion{Version: 6})
+		d.ok(createWith(d.as(""), "q", api.QueueRules{Unique: true}))
+		d.ok(&command.Consume{OpHeader: d.as(""), Consumer: 1, Queue: "q", CreditMessages: 1})
+		job := publishJob(d, "q", "a")
+		successors := func(queue string, index uint64) int {
+			m := record.Message{DedupID: "a", RetryOf: string(record.RetryMarks{}.Append(queue, index, job.Position))}
+			c := &command.Publish{OpHeader: d.as(""), Queue: "q", Count: 2, Records: recordsOfKind(2, 10, m)}
+			c.Ordered = planned
+			d.code(c)
+			return copyOf(t, d.s).queueNamed("q").jobs.Successors()
+		}
+		require.Zero(t, successors("q", job.Index))
+		d.ok(&command.SetVersion{Version: 7})
+		require.Zero(t, successors("other", job.Index))
+		require.Zero(t, successors("q", job.Index+1))
+		require.Equal(t, 1, successors("q", job.Index))
+		require.EqualValues(t, 2, d.queue("q").Published)
+	}
+}
+
+func TestWindowIgnoresTheOrderOfAMQPHeadersFromVersion7(t *testing.T) {
+	d := newOptionsDriver(t)
+	d.ok(&command.SetVersion{Version: 6})
+	create := createWith(d.as(""), "q", api.QueueRules{})
+	create.Settings.DedupMs, create.Settings.DedupCapacity = api.MaxDedupMillis, 10
+	d.ok(create)
+	isDuplicate := func(id string, headers ...string) bool {
+		var p table.Properties
+		for _, name := range headers {
+			p.Headers = p.Headers.With(name, table.Text(name))
+		}
+		m, before := record.Message{DedupID: id, Envelope: &record.Envelope{Properties: p.AppendTo(nil)}}, d.queue("q").Duplicates
+		d.code(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 1, Records: recordsOfKind(1, 10, m)})
+		return d.queue("q").Duplicates > before
+	}
+	require.False(t, isDuplicate("old", "b", "a"))
+	require.False(t, isDuplicate("old", "a", "b"))
+	d.ok(&command.SetVersion{Version: 7})
+	require.True(t, isDuplicate("old", "b", "a"), "a hash from before the upgrade still matches")
+	require.False(t, isDuplicate("new", "b", "a"))
+	require.True(t, isDuplicate("new", "a", "traceparent", "b"))
+	require.False(t, isDuplicate("new", "a", "c"))
 }

@@ -256,6 +256,12 @@ func (v Version) ChainsPublishes() bool { return v >= 3 }
 // when only their headers traceparent and tracestate differ. Before version 3 they conflict.
 func (v Version) IgnoresTraceHeaders() bool { return v >= 3 }
 
+// IgnoresHeaderOrder reports whether a deduplication window compares AMQP messages by record.Canonical.
+func (v Version) IgnoresHeaderOrder() bool { return v >= 7 }
+
+// KeepsRetryCopies reports whether a message with record.TagRetryOf becomes the successor of that unique job.
+func (v Version) KeepsRetryCopies() bool { return v >= 7 }
+
 // These errors mean that an entry cannot be decoded. They are wrapped with the place of the mistake. No
 // client can cause one, and a node that meets one must stop.
 var (

@@ -109,6 +109,10 @@ const TagTrail Tag = 130
 // on that queue. A client that publishes the message again leaves it out, and so needs none.
 const TagReplyQueue Tag = 132
 
+// TagRetryOf has the RetryMarks of the jobs with the message's deduplication ID that its publisher is running.
+// It matters only when the message arrives, and is not published again.
+const TagRetryOf Tag = 133
+
 // TrailMax is the size of the longest trail.
 const TrailMax = 1024
 
@@ -171,6 +175,7 @@ type Message struct {
 	Trail           string // see TagTrail; View.Message leaves it out
 	Home            string // see TagHome; View.Message leaves it out
 	ReplyQueue      string // see TagReplyQueue
+	RetryOf         string // see TagRetryOf; View.Message leaves it out
 }
 
 // each calls f for the existing attributes, ordered by tag. Numbers are in n, texts in
@@ -205,6 +210,7 @@ func (m *Message) each(f func(t Tag, s string, n uint64)) {
 	text(TagTrail, m.Trail)
 	text(TagHome, m.Home)
 	text(TagReplyQueue, m.ReplyQueue)
+	text(TagRetryOf, m.RetryOf)
 }
 
 // Errors in a record or a message. They are wrapped in an *Error, which has the part;

@@ -36,6 +36,9 @@ type Address struct {
 
 	DelayIfDelayed bool // the record's delay holds only in queues behind a delayed exchange
 	DeadLetter     bool // it may enter an internal exchange, and is unroutable if its exchange is missing
+
+	// RetryOf is sent in the record, as record.TagRetryOf, because older nodes refuse a longer address.
+	RetryOf string
 }
 
 // Name returns the name whose shard the message belongs to.

@@ -17,7 +17,9 @@ func routedMessages(all []byte, count uint32) logjson.Messages {
 		}
 		var a routed.Address
 		a.Read(string(address))
-		records, addresses = wire.AppendBytes(records, record), append(addresses, logjson.Address(a))
+		records = wire.AppendBytes(records, record)
+		addresses = append(addresses, logjson.Address{Exchange: a.Exchange, Keys: a.Keys, Except: a.Except,
+			DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter})
 	}
 	converted := messages(records, count)
 	converted.Addresses = addresses

@@ -62,15 +62,23 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 }
 
 // Publish publishes a message whose properties are well-formed. It waits only for room in the client's
-// window, and keeps none of its arguments but a large body.
+// window and for settles of its deduplication ID (jobs.go). It keeps none of its arguments but a large body.
 func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error {
 	defer c.composer.Forget()
 	c.settler.sendRejects()
 	route, err := c.composer.Compose(m.Exchange, m.RoutingKey, properties, body)
-	switch {
-	case err != nil:
+	if err != nil {
 		return frame.Errorf(frame.PreconditionFailed, "%v", err)
-	case c.tx != nil:
+	}
+	if id := route.Message.DedupID; id != "" {
+		var settling bool
+		if route.RetryOf, settling = c.settler.jobs.find(id); settling {
+			if err := c.Flush(c.link.Context); err != nil {
+				return err
+			}
+		}
+	}
+	if c.tx != nil {
 		return c.tx.publish(route, m.Mandatory)
 	}
 	return c.publisher.publish(route, m.Mandatory)
@@ -172,6 +180,7 @@ func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how act
 // apply settles removed messages, after the channel's earlier publishes.
 func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
 	c.getWaits = c.getWaits || how != ack || slices.ContainsFunc(list, func(u unacked) bool { return u.consumer != nil })
+	markSettling(list)
 	lowerCredit(ctx, list)
 	prefetched := c.mayBePrefetched(list, how)
 	if !prefetched && how != giveBack {

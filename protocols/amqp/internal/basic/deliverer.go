@@ -192,6 +192,7 @@ func (d *deliverer) send(c *consumer, n int) {
 
 func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 	m := u.delivery
+	u.job = d.settler.jobs.add(u.from.native, m.ID, m.DedupID)
 	content := u.consumer.from.contentOf(&m.Message, m.Attempt, m.Failures)
 	d.method = frame.BasicDeliver{
 		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.Exchange, RoutingKey: content.Key,
@@ -206,6 +207,7 @@ func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, from 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	u := unacked{tag: d.lastTag + 1, from: from, handle: t.Handle, bytes: len(t.Body)}
+	u.job = d.settler.jobs.add(from.native, t.ID, t.DedupID)
 	answer.DeliveryTag = u.tag
 	var written func()
 	if noAck {

@@ -22,12 +22,13 @@
 // The client sorts its operations by kind, so this package restores the order of a channel. A settle
 // waits for the publishes before it, and is dropped if one of them fails: otherwise a job could be
 // acked without its successor. A method with an answer waits for both. Only basic.get is sent behind
-// the acks of earlier gets without waiting for them, unless it has met a message group.
+// the acks of earlier gets without waiting for them, unless it has met a message group. A publish waits only
+// for the settle of a message with its deduplication ID (jobs.go).
 //
 // # Goroutines
 //
 // A channel has none of its own. The client's callbacks and the connection's writer call into it, and
 // a short goroutine runs for a batch of confirms, of credit changes or of settles of gets, and for a check
 // of timeouts. The mutexes are taken in the order publisher, deliverer, settler, and then those of
-// credit and gets.
+// credit, gets and jobs.
 package basic

@@ -81,6 +81,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 // takenLeases extends and settles the leases of a channel's gets.
 type takenLeases struct {
 	link       *channel.Link
+	jobs       *jobTable
 	unanswered *pending
 	unsent     *pending    // settlements that a take could still overtake
 	check      func(error) // gets the result of each settle
@@ -89,7 +90,8 @@ type takenLeases struct {
 	held    map[client.Handle]struct{}
 	timer   *time.Timer // of the next extension; nil if none is planned
 	queued  []client.Settlement
-	sending bool // a goroutine sends the queued settlements
+	ending  []*job // of the queued settlements
+	sending bool   // a goroutine sends the queued settlements
 }
 
 func (l *takenLeases) count() int {
@@ -133,11 +135,14 @@ func (l *takenLeases) extend() {
 	l.timer.Reset(extendEvery)
 }
 
-func (l *takenLeases) settle(h client.Handle, how action) {
+func (l *takenLeases) settle(u *unacked, how action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.held, h)
-	l.queue(how.settlementOf(h))
+	delete(l.held, u.handle)
+	if u.job != nil {
+		l.ending = append(l.ending, u.job)
+	}
+	l.queue(how.settlementOf(u.handle))
 }
 
 // queue makes a goroutine send a settlement, with all that come while it waits for earlier ones. The
@@ -154,7 +159,7 @@ func (l *takenLeases) queue(s client.Settlement) {
 
 func (l *takenLeases) send() {
 	ctx := context.WithoutCancel(l.link.Context) // a closing connection still settles; the end of its client ends the call
-	for list := l.next(); len(list) > 0; list = l.next() {
+	for list, jobs := l.next(); len(list) > 0; list, jobs = l.next() {
 		for part := range slices.Chunk(list, api.MaxItems) {
 			errs, _ := l.link.Client.SettleAndNotify(ctx, l.unsent.done, part...)
 			for _, err := range errs {
@@ -162,16 +167,20 @@ func (l *takenLeases) send() {
 			}
 			l.unanswered.done(len(part))
 		}
+		for _, j := range jobs {
+			l.jobs.remove(j)
+		}
 	}
 }
 
-// next returns the queued settlements. If there are none, the goroutine must end.
-func (l *takenLeases) next() (list []client.Settlement) {
+// next returns the queued settlements and their jobs. If there are none, the goroutine must end.
+func (l *takenLeases) next() (list []client.Settlement, jobs []*job) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	list, l.queued = l.queued, nil
+	jobs, l.ending = l.ending, nil
 	l.sending = len(list) > 0
-	return list
+	return list, jobs
 }
 
 // stop ends the extensions.

@@ -98,6 +98,7 @@ func (a action) addTo(tx *client.Tx, u *unacked) {
 // client batches them.
 type settler struct {
 	link      *channel.Link
+	jobs      jobTable
 	taken     *takenLeases
 	requested *pending // settles that the client has sent, and all of gets
 	automatic *pending // the others; those of a consumer without acks may never come to rest
@@ -116,7 +117,7 @@ type waitingSettle struct {
 
 func newSettler(link *channel.Link) *settler {
 	s := &settler{link: link, requested: newPending(), automatic: newPending()}
-	s.taken = &takenLeases{link: link, unanswered: s.requested, unsent: newPending(), check: s.check}
+	s.taken = &takenLeases{link: link, jobs: &s.jobs, unanswered: s.requested, unsent: newPending(), check: s.check}
 	return s
 }
 
@@ -179,19 +180,20 @@ func (s *settler) returnUnstarted(c *consumer, list []*client.Delivery) {
 func (s *settler) settle(u *unacked, how action, requested bool) {
 	switch {
 	case u.consumer == nil:
-		s.taken.settle(u.handle, how)
+		s.taken.settle(u, how)
 	case requested:
 		s.requested.add(1)
-		how.settleDelivery(u.delivery, u.consumer.requestedDone)
+		how.settleDelivery(u.delivery, s.jobs.removeBefore(u.consumer.requestedDone, u.job))
 	default:
 		s.automatic.add(1)
-		how.settleDelivery(u.delivery, u.consumer.automaticDone)
+		how.settleDelivery(u.delivery, s.jobs.removeBefore(u.consumer.automaticDone, u.job))
 	}
 }
 
 // committed notes that a transaction has settled messages.
 func (s *settler) committed(list []unacked) {
 	for _, u := range list {
+		s.jobs.remove(u.job)
 		if u.consumer == nil {
 			s.taken.forget(u.handle)
 		} else {

@@ -15,6 +15,7 @@ type unacked struct {
 	consumer *consumer        // nil for a get
 	delivery *client.Delivery // of a consumer
 	handle   client.Handle    // of a get
+	job      *job             // nil without a deduplication ID
 	bytes    int              // its size, which it takes from the credit of its consumer
 
 	sentAfter time.Duration // since its channel was opened

@@ -134,7 +134,7 @@ func TestConsumerTimeoutsOnAFakeClock(t *testing.T) {
 				c := &timedChannel{t: t, timeout: time.Minute}
 				link := c.sentFrames.link()
 				link.Sender, link.Blocked = c, c.isBlocked
-				c.deliverer = newDeliverer(link, c, nil, nil)
+				c.deliverer = newDeliverer(link, c, newSettler(link), nil)
 				defer c.stop()
 				test(t, c)
 			})
