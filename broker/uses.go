@@ -106,6 +106,7 @@ func (qs *queries) uses(ctx context.Context, x routedQuery) (transport.QueryRepl
 	all := transport.UseList{Tracing: true}
 	for _, p := range parts {
 		all.Uses, all.More = cut(append(all.Uses, p.Uses...), all.More || p.More, trace.UsesMax)
+		all.Unroutable, all.More = cut(append(all.Unroutable, p.Unroutable...), all.More, trace.UsesMax-len(all.Uses))
 		all.Tracing = all.Tracing && p.Tracing
 	}
 	return transport.QueryReply{Stale: true, Body: transport.Marshal(&all)}, x.unknown

@@ -31,6 +31,10 @@ type Uses struct {
 	Uses    []Use
 	More    bool // some are left out: there are too many, or a shard did not answer
 	Tracing bool // false if a node keeps no trace (its record of recent events), from which the uses are collected
+
+	// Unroutable has the publishes that have reached no queue. Their Queue is "", Exchange may be a topic, and
+	// Keys has the latest keys, also with MoreKeys. A node of 0.6.0 reports none.
+	Unroutable []Use
 }
 
 // Uses returns which services use which queues. A node collects that once a second, and forgets it
@@ -40,12 +44,15 @@ func (c *Conn) Uses(ctx context.Context, opts ...ReadOption) (Uses, error) {
 	if err := c.query(ctx, "list uses", transport.Query{Kind: transport.QueryUses, Stale: true}, &l, opts); err != nil {
 		return Uses{}, err
 	}
-	all := Uses{More: l.More, Tracing: l.Tracing}
-	for _, u := range l.Uses {
-		all.Uses = append(all.Uses, Use{
+	return Uses{Uses: usesOf(l.Uses), More: l.More, Tracing: l.Tracing, Unroutable: usesOf(l.Unroutable)}, nil
+}
+
+func usesOf(list []transport.Use) (all []Use) {
+	for _, u := range list {
+		all = append(all, Use{
 			Queue: u.Queue, Service: u.Service, Door: u.Door, Publishes: u.Way == transport.UsePublishes, Takes: u.Way == transport.UseTakes,
 			Exchange: u.Exchange, Keys: u.Keys, MoreKeys: u.MoreKeys, First: timeOf(u.FirstMs), Last: timeOf(u.LastMs),
 		})
 	}
-	return all, nil
+	return all
 }

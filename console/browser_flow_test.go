@@ -57,3 +57,32 @@ func TestFlowInABrowser(t *testing.T) {
 	b.do(chromedp.EmulateViewport(1280, 900), chromedp.Click(".box.marked"), chromedp.WaitVisible("#tiles"))
 	require.Equal(t, []string{"/console/queues/vhost.shop.orders"}, b.eval("[location.pathname]"))
 }
+
+func TestFlowFitsAPipelineWithAMistypedKey(t *testing.T) {
+	c, conn := startCluster(t)
+	ctx, sender := t.Context(), dial(t, c, "order")
+	_, err := conn.CreateExchange(ctx, "events", client.Exchange{Type: client.ExchangeTopic})
+	require.NoError(t, err)
+	_, err = sender.Route(ctx, client.Route{Exchange: "events", Keys: []string{"order.craeted"}})
+	require.ErrorIs(t, err, client.ErrUnroutable)
+	key := "order.created"
+	for _, step := range []string{"payment", "inventory", "shipping", "notification"} {
+		require.NoError(t, conn.CreateQueue(ctx, step, client.QueueSettings{}))
+		require.NoError(t, conn.Bind(ctx, client.Binding{Source: "events", Destination: step, Key: key}))
+		_, err = sender.Route(ctx, client.Route{Exchange: "events", Keys: []string{key}})
+		require.NoError(t, err)
+		sender, key = dial(t, c, step), step+".completed"
+		hang(t, sender, step)
+	}
+	b := startBrowser(t)
+	b.do(chromedp.EmulateViewport(1440, 900))
+	b.open(c.Nodes()[0], "flow")
+	for _, text := range []string{"order.craeted", "events\nshipping.completed", "notification\n1 replica"} {
+		b.waitFor("#flow", text)
+	}
+	b.screenshot("flow-pipeline", chromedp.FullScreenshot(100))
+	require.Empty(t, b.eval(`every("#flow").filter(e => e.scrollWidth > e.clientWidth).map(e => String(e.scrollWidth))`))
+	b.open(c.Nodes()[0], "exchanges/events")
+	b.waitFor("#unroutable", "order.craeted")
+	b.checkLooks("unroutable", func(string) {})
+}

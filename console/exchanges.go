@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -149,7 +150,8 @@ func exchangesPage(c *caller, r *http.Request) (view, error) {
 
 type exchangeData struct {
 	exchangeRow
-	From, To bindingList
+	From, To   bindingList
+	Unroutable *status.Unroutable
 }
 
 func exchangePage(c *caller, r *http.Request) (view, error) {
@@ -169,6 +171,11 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 		exchangeRow: c.sampler.last().exchangeRow(e),
 		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).page(r, c, "out-"),
 		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).page(r, c, "in-"),
+	}
+	if s := c.sampler.last(); s != nil {
+		if i := slices.IndexFunc(s.unroutable, func(u status.Unroutable) bool { return u.Name == name }); i >= 0 {
+			d.Unroutable = &s.unroutable[i]
+		}
 	}
 	return view{Page: "exchange", Title: c.heading(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil
 }

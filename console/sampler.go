@@ -69,19 +69,20 @@ type series struct {
 
 // sample is the state at one time. It does not change after it was read.
 type sample struct {
-	at       time.Time
-	took     time.Duration  // to list the queues and exchanges
-	queues   []status.Queue // by name, with the dead-letter queues
-	counts   queueCounts
-	missing  []string // shards that did not answer
-	drops    []client.DropInfo
-	traffic  exchangeTraffic
-	cluster  status.Cluster
-	may      rights            // of its user; nil: all
-	seesAll  bool              // its user may look at every queue
-	found    []finding.Finding // each by itself
-	findings []finding.Finding // joined and ranked
-	totals   totals
+	at         time.Time
+	took       time.Duration  // to list the queues and exchanges
+	queues     []status.Queue // by name, with the dead-letter queues
+	counts     queueCounts
+	missing    []string // shards that did not answer
+	drops      []client.DropInfo
+	unroutable []status.Unroutable
+	traffic    exchangeTraffic
+	cluster    status.Cluster
+	may        rights            // of its user; nil: all
+	seesAll    bool              // its user may look at every queue
+	found      []finding.Finding // each by itself
+	findings   []finding.Finding // joined and ranked
+	totals     totals
 }
 
 // totals are the sums of all queues. Dead letters do not count as ready.
@@ -415,8 +416,12 @@ func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
 	if err != nil && s.regular != nil { // the rest of the sample is still of use
 		next.drops = s.regular.drops
 	}
+	next.unroutable = status.UnroutableOf(next.drops, next.at)
+	if next.seesAll && len(next.unroutable) > 0 {
+		status.AddSenders(asking, conn, next.unroutable)
+	}
 	next.found = s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
-		Drops: next.drops, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
+		Drops: next.drops, Unroutable: next.unroutable, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
 	next.findings = finding.Rank(next.found)
 }
 

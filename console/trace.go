@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,11 +15,18 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/search"
 	views "github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // findTime is how long one request reads queues for an ID. The rest of requestTimeout is for shards that do not answer.
 const findTime = 2 * time.Second
+
+// A search explains so many of the queues that have its messages, within this time.
+const (
+	explainedMax = 10
+	explainTime  = time.Second
+)
 
 // timeline is the data of the template "timeline".
 type timeline struct {
@@ -101,6 +109,7 @@ type traceData struct {
 	Timeline  timeline
 	Held      []heldRow
 	Findings  []finding.Finding // of Timeline.Holding
+	Groups    []groupRow        // likewise
 	Mistake   string
 	Coverage  *search.Coverage
 	Continued bool   // this is a later step of a search of all queues
@@ -140,11 +149,33 @@ func (c *caller) trace(r *http.Request) (view, error) {
 	if len(d.Timeline.Holding) == 0 {
 		return v, nil
 	}
+	d.Groups = c.waitingGroups(r.Context(), d.Timeline.Holding)
 	if s, err := c.sampler.await(r.Context()); err == nil {
 		elsewhere := func(f finding.Finding) bool { return !slices.Contains(d.Timeline.Holding, f.Queue()) }
 		d.Findings = finding.Rank(slices.DeleteFunc(slices.Clone(s.found), elsewhere))
 	}
 	return v, nil
+}
+
+type groupRow struct{ Queue, Text string }
+
+// waitingGroups returns the message groups that have waited longest in queues. Such a queue may have no finding,
+// because its other groups go on.
+func (c *caller) waitingGroups(ctx context.Context, queues []string) (rows []groupRow) {
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	for _, queue := range queues[:min(len(queues), explainedMax)] {
+		if !c.may(access.Look, queue) {
+			continue
+		}
+		e, _ := c.conn.Explain(ctx, queue, client.Stale()) // the result of the search is of use without it
+		for _, r := range e.Reasons {
+			if r.Kind == api.ExplainGroupWaits {
+				rows = append(rows, groupRow{queue, r.Text})
+			}
+		}
+	}
+	return rows
 }
 
 // searchOptions reads from an address what to search.

@@ -30,4 +30,10 @@ type UseList struct {
 	Uses    []Use
 	More    bool // some are left out
 	Tracing bool `body:"required"` // false if a node keeps no trace
+
+	// Added later:
+
+	// Unroutable has the publishes that have reached no queue. Their Queue is "", Exchange may be a topic, and
+	// Keys has the latest keys, also with MoreKeys.
+	Unroutable []Use
 }

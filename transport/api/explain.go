@@ -9,12 +9,13 @@ const (
 	ExplainNoCredit          = "no_credit"
 	ExplainAloneWaits        = "alone_waits"     // a message is suspected of crashing its consumer, and waits until a consumer has settled all others
 	ExplainAloneHeld         = "alone_held"      // a consumer has such a message, and gets no others
-	ExplainExclusiveWaits    = "exclusive_waits" // the active consumer has no credit or is disconnected
+	ExplainExclusiveWaits    = "exclusive_waits" // the active consumer has no credit, is disconnected, or is cancelled and holds a message
 	ExplainNoTake            = "no_take"         // messages are ready, and the workers of the last minute have not taken them
 	ExplainGroupsBusy        = "groups_busy"
 	ExplainTaken             = "taken" // takes hold all messages, an exclusive queue, or message groups
 	ExplainGroupsBlocked     = "groups_blocked"
 	ExplainGroupsParked      = "groups_parked"
+	ExplainGroupWaits        = "group_waits" // one of the message groups that have waited longest
 	ExplainBreakerOpen       = "breaker_open"
 	ExplainBreakerProbing    = "breaker_probing"
 	ExplainBreakerNeedsAcks  = "breaker_needs_acks" // only consumers without acks have credit, and they get no probe messages

@@ -14,6 +14,7 @@ import (
 
 // Operators want to know which services publish to a queue, and which consume from it. A use is one such fact:
 // a client, a queue, the way in which the client used it (publishes, consumes or takes), and the exchange, if any.
+// An unroutable publish is a use without a queue.
 //
 // The events of a Trace show this, but a Trace keeps only the latest ones in a ring, which in a busy group reaches
 // back only for seconds. Also, an event names only a session, and a node forgets the client of a session soon after
@@ -54,9 +55,14 @@ type useTimes struct {
 	first, last int64
 	keys        []string // sorted
 	moreKeys    bool     // there were too many keys to list; keys is then nil
+	unroutable  bool     // keys has the latest keys instead, the newest last, because no binding shows them
 }
 
 func (u *useTimes) addKey(key string) {
+	if u.unroutable {
+		u.addLatestKey(key)
+		return
+	}
 	at, has := slices.BinarySearch(u.keys, key)
 	switch {
 	case has, key == "", u.moreKeys: // nothing to add, or the list was given up
@@ -67,14 +73,25 @@ func (u *useTimes) addKey(key string) {
 	}
 }
 
+func (u *useTimes) addLatestKey(key string) {
+	if len(key) > useKeyBytes {
+		key = strings.ToValidUTF8(key[:useKeyBytes-len("…")], "") + "…"
+	}
+	u.keys = append(slices.DeleteFunc(u.keys, func(k string) bool { return k == key }), key)
+	if len(u.keys) > useKeys {
+		u.keys, u.moreKeys = slices.Delete(u.keys, 0, 1), true
+	}
+}
+
 // merge adds later events of the same use.
 func (u *useTimes) merge(newer *useTimes) {
 	u.last = max(u.last, newer.last)
 	for _, key := range newer.keys {
 		u.addKey(key)
 	}
-	if newer.moreKeys {
-		u.keys, u.moreKeys = nil, true
+	u.moreKeys = u.moreKeys || newer.moreKeys
+	if u.moreKeys && !u.unroutable {
+		u.keys = nil
 	}
 }
 
@@ -104,7 +121,9 @@ func (t *Trace) CollectUses(now time.Time, clients func([]Actor) map[Actor]Clien
 	// the table.
 	if now.Sub(u.prunedAt) >= pruneEvery {
 		u.prunedAt = now
-		maps.DeleteFunc(u.all, func(k useKey[Client], x *useTimes) bool { return x.last < oldest || !exists(k.queue) })
+		maps.DeleteFunc(u.all, func(k useKey[Client], x *useTimes) bool {
+			return x.last < oldest || (!x.unroutable && !exists(k.queue))
+		})
 	}
 	for k, x := range news {
 		key := useKey[Client]{found[k.who], k.queue, k.way, k.exchange}
@@ -156,7 +175,7 @@ func (t *Trace) newUses(oldest int64) (news map[useKey[Actor]]*useTimes, limit i
 					lost = true
 					continue
 				case x == nil:
-					x = &useTimes{first: e.wallMillis}
+					x = &useTimes{first: e.wallMillis, unroutable: k.queue == ""}
 					news[k] = x
 				}
 				x.last = e.wallMillis
@@ -181,6 +200,10 @@ func (s *eventSource) use() (k useKey[Actor], routingKey string) {
 			k.exchange, rest, _ = strings.Cut(rest, ` with key "`)
 			routingKey = strings.TrimSuffix(rest, `"`)
 		}
+	case s.kind == api.TraceDropped && strings.HasPrefix(s.detail, api.DropUnroutable.String()):
+		// The event has the exchange or topic in place of a queue, and its text ends with (key "KEY").
+		_, key, _ := strings.Cut(s.detail, ` (key "`)
+		return useKey[Actor]{who: Actor{s.session, s.node}, way: transport.UsePublishes, exchange: s.queue}, strings.TrimSuffix(key, `")`)
 	case s.kind == api.TraceDelivered && s.consumer == 0: // without a consumer: the client fetched the message once
 		k.way = transport.UseTakes
 	case s.kind == api.TraceDelivered:
@@ -200,14 +223,20 @@ func (t *Trace) Uses(now time.Time) transport.UseList {
 	// More says that the list may be incomplete: a use that was left out could still be alive.
 	list := transport.UseList{Tracing: true, More: u.lostAt > now.Add(-useLife).UnixMilli()}
 	for k, x := range u.all {
-		list.Uses = append(list.Uses, transport.Use{
+		to := &list.Uses
+		if x.unroutable {
+			to = &list.Unroutable
+		}
+		*to = append(*to, transport.Use{
 			Queue: k.queue, Service: k.who.Service, Door: k.who.Door, Way: k.way, Exchange: k.exchange,
-			Keys: slices.Clone(x.keys), MoreKeys: x.moreKeys, FirstMs: x.first, LastMs: x.last,
+			Keys: slices.Sorted(slices.Values(x.keys)), MoreKeys: x.moreKeys, FirstMs: x.first, LastMs: x.last,
 		})
 	}
-	slices.SortFunc(list.Uses, func(a, b transport.Use) int {
+	byStart := func(a, b transport.Use) int {
 		return cmp.Or(cmp.Compare(a.FirstMs, b.FirstMs), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Way, b.Way),
 			cmp.Compare(a.Exchange, b.Exchange), cmp.Compare(a.Service.String(), b.Service.String()))
-	})
+	}
+	slices.SortFunc(list.Uses, byStart)
+	slices.SortFunc(list.Unroutable, byStart)
 	return list
 }

@@ -2,6 +2,7 @@ package trace
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,6 +65,21 @@ func TestARarePublisherOutlastsTheRing(t *testing.T) {
 	}
 	require.Len(t, x.after(6*time.Minute).Uses, 1)
 	require.Empty(t, x.after(useLife).Uses)
+}
+
+func TestUnroutablePublishesKeepTheirLatestKeys(t *testing.T) {
+	x := newUsedTrace(1000)
+	x.deleted = func(string) bool { return true }
+	x.event(api.TraceDropped, api.SessionID{'b'}, "orders", "full: the queue was full")
+	for _, key := range []string{"z", "old", "z", `a")`, strings.Repeat("ä", 100)} {
+		x.event(api.TraceDropped, api.SessionID{'a'}, "events", `unroutable: no binding or subscription matches (key "`+key+`")`)
+		x.after(0)
+	}
+	got := x.after(pruneEvery)
+	require.Empty(t, got.Uses, "an older client would take them for uses of a queue")
+	require.Equal(t, []transport.Use{{Service: api.Service{Name: "a"}, Way: transport.UsePublishes, Exchange: "events",
+		Keys: []string{`a")`, "z", strings.Repeat("ä", 48) + "…"}, MoreKeys: true, FirstMs: 1e12, LastMs: 1e12}}, got.Unroutable)
+	require.Empty(t, x.after(useLife).Unroutable)
 }
 
 func TestUsesAreBoundedAndFollowTheQueues(t *testing.T) {

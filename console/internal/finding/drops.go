@@ -1,6 +1,9 @@
 package finding
 
 import (
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -23,4 +26,37 @@ func unaskedDrops(s *Sample) (all []Finding) {
 		all = append(all, f)
 	}
 	return all
+}
+
+var unroutable = kind{"unroutable", "exchanges or topics have unroutable messages"}
+
+// unroutableMessages returns the findings about messages that have reached no queue. They are only notices,
+// because a program may publish events that no other program needs yet.
+func unroutableMessages(s *Sample) (all []Finding) {
+	for _, u := range s.Unroutable {
+		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: "dead#drops", kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
+		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), "the last "+words.Ago(s.At.Sub(u.Last))
+		f.Detail = "No binding or subscription matches them."
+		for i, sender := range u.Senders[:min(len(u.Senders), membersMax)] {
+			if i == 0 {
+				f.Aside = sentKeys(sender) + " · " + f.Aside
+			}
+			f.Detail += "\n" + sentKeys(sender) + ", the last " + words.Ago(s.At.Sub(sender.Last))
+		}
+		f.Remedy = "Correct the sender's routing key, or bind a queue for it. An alternate exchange can keep such messages."
+		all = append(all, f)
+	}
+	return all
+}
+
+// sentKeys names a sender and its routing keys.
+func sentKeys(u client.Use) string {
+	var keys []string
+	for _, key := range u.Keys {
+		keys = append(keys, words.Quote(key))
+	}
+	if u.MoreKeys {
+		keys = append(keys, "…")
+	}
+	return "key " + strings.Join(keys, ", ") + " from " + words.Name(u.Service.String())
 }

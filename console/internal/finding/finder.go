@@ -20,13 +20,14 @@ const (
 
 // Sample is what a user sees of the cluster at one time.
 type Sample struct {
-	At      time.Time
-	Queues  []status.Queue // by name, with the dead-letter queues
-	Missing []string       // shards that did not answer
-	Drops   []client.DropInfo
-	Cluster status.Cluster
-	MayLook func(queue string) bool
-	Grown   func(queue string) float32 // by how many messages a backlog has grown in the last minutes
+	At         time.Time
+	Queues     []status.Queue // by name, with the dead-letter queues
+	Missing    []string       // shards that did not answer
+	Drops      []client.DropInfo
+	Unroutable []status.Unroutable
+	Cluster    status.Cluster
+	MayLook    func(queue string) bool
+	Grown      func(queue string) float32 // by how many messages a backlog has grown in the last minutes
 }
 
 // queue returns the queue with a name, and whether the sample has it.
@@ -62,7 +63,7 @@ func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Findi
 	markHeld(s)
 	f.redeliveries = f.redeliveries.next(s)
 	consumers := markStuck(s, f.consumers.run(func() []Finding { return ofConsumers(ctx, conn, s) }))
-	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s),
+	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s), unroutableMessages(s),
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
 		requeueLoops(ctx, conn, s, f.redeliveries), standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0

@@ -42,7 +42,7 @@ var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainAwaitsRetry, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
 	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
-	api.ExplainConsumerBreaker, api.ExplainKeepsOverflow, api.ExplainLimit, api.ExplainHeld, api.ExplainSiblingHeld,
+	api.ExplainConsumerBreaker, api.ExplainKeepsOverflow, api.ExplainLimit, api.ExplainHeld, api.ExplainSiblingHeld, api.ExplainGroupWaits,
 })
 
 const noLook = "Ask a user with the right look on this queue, who sees more."

@@ -40,12 +40,13 @@ type Wiring struct {
 
 // The kinds of nodes and edges are also their classes in the style sheet.
 const (
-	service  = "service"
-	schedule = "schedule"
-	exchange = "exchange"
-	topic    = "topic"
-	queue    = "queue"
-	folded   = "temporary" // all temporary queues with the same sources and consumers
+	service    = "service"
+	schedule   = "schedule"
+	exchange   = "exchange"
+	topic      = "topic"
+	queue      = "queue"
+	folded     = "temporary"  // all temporary queues with the same sources and consumers
+	unroutable = "unroutable" // where the messages of an exchange or topic end that reach no queue
 
 	route = "route"
 	dead  = "dead"
@@ -58,7 +59,7 @@ type node struct {
 	nodeID
 	name    string // as its user knows it
 	vhost   vhost.Name
-	info    any            // a *program, or a pointer into the Wiring; nil for a queue, and if only the name is known
+	info    any            // a *program, or a pointer into the Scene; nil for a queue, and if only the name is known
 	queues  []status.Queue // one, or those that are folded
 	in, out []*edge
 	width   int // of its box; the cell of a queue is wider
@@ -88,7 +89,7 @@ type graph struct {
 	nodes   map[nodeID]*node
 	edges   map[ends]*edge
 	ofQueue map[string]*node
-	control map[string]bool // the queues that have no arrows to services
+	control map[string]bool // the queues that have no arrows to services: those of Celery would connect each worker with all others
 }
 
 func byName(a, b *node) int {
@@ -170,6 +171,7 @@ func newGraph(s *Scene, focus string) *graph {
 			g.connect(g.ofQueue[q.Name], g.letterTarget(q), dead, "", false)
 		}
 	}
+	g.addUnroutable(s)
 	g.addServices(s, receipts)
 	maps.DeleteFunc(g.nodes, func(_ nodeID, n *node) bool {
 		e, ok := n.info.(*client.ExchangeInfo)
@@ -186,7 +188,7 @@ func (g *graph) addQueues(s *Scene, focus string, receipts []receipt) {
 		}
 	}
 	for queue, exchanges := range sources {
-		g.control[queue] = slices.ContainsFunc(exchanges, controlsCelery)
+		g.control[queue] = slices.ContainsFunc(exchanges, status.ControlsCelery)
 	}
 	for _, r := range receipts {
 		if !g.control[r.queue] { // the replicas of a service without a name have the same user
@@ -204,6 +206,20 @@ func (g *graph) addQueues(s *Scene, focus string, receipts []receipt) {
 			n.name, n.queues = q.Label(), append(n.queues, q)
 		}
 		g.ofQueue[q.Name] = n
+	}
+}
+
+// addUnroutable adds the nodes of unroutable messages. Their edges come from the senders, if those are known.
+func (g *graph) addUnroutable(s *Scene) {
+	for i, u := range s.Unroutable {
+		n := g.node(unroutable, u.Name)
+		n.info = &s.Unroutable[i]
+		if hub := cmp.Or(g.nodes[nodeID{exchange, u.Name}], g.nodes[nodeID{topic, u.Name}]); hub != nil {
+			n.name = hub.name
+			if len(u.Senders) == 0 {
+				g.connect(hub, n, route, "(no match)", false)
+			}
+		}
 	}
 }
 

@@ -16,11 +16,12 @@ import (
 // Sizes are in pixels.
 const (
 	pageWidth = 1230 // single queues stand side by side up to this width
+	shrinkMax = 2300 // a picture up to this width shrinks to fit a large window; a wider one would be unreadable
 	margin    = 18
 	rowGap    = 30 // below a box: for its dead letters, and the badge of the next one
 	laneGap   = 12 // below a passage
 	groupGap  = 30
-	bendWidth = 32 // between two columns; steep edges get up to three times as much
+	bendWidth = 24 // between two columns; steep edges get up to four times as much
 	turnWidth = 24 // for an edge that turns back
 
 	queueWidth, queueHeight = 172, 68 // a long name makes a box wider
@@ -246,6 +247,8 @@ func (g *group) fillColumns() {
 		case n.kind == service:
 			n.width, n.H = serviceWidthMin, hubHeight
 			n.late = !slices.ContainsFunc(slices.Concat(n.in, n.out), func(e *edge) bool { return e.other(n).kind != folded })
+		case n.kind == unroutable: // its note is a figure
+			n.H = hubHeight
 		case n.queues == nil:
 			n.width, n.H = max(hubWidthMin, widthOf(short(n.note()), labelCell)+2*padding), hubHeight
 		}
@@ -413,6 +416,6 @@ func (g *group) placeColumns() {
 		for _, x := range c.cells {
 			x.X, c.right = c.x, max(c.right, c.x+x.W)
 		}
-		left, g.W = c.right+min(3*bendWidth, bendWidth+c.steepest()/6), c.right+turns
+		left, g.W = c.right+min(4*bendWidth, bendWidth+c.steepest()/6), c.right+turns
 	}
 }

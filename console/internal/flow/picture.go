@@ -34,10 +34,11 @@ const (
 // Scene is all that a user sees.
 type Scene struct {
 	Wiring
-	Queues   []status.Queue    // by name, with the dead-letter queues
-	Findings []finding.Finding // not joined
-	Now      time.Time
-	Complete bool // a name that is not in the scene does not exist
+	Queues     []status.Queue    // by name, with the dead-letter queues
+	Findings   []finding.Finding // not joined
+	Unroutable []status.Unroutable
+	Now        time.Time
+	Complete   bool // a name that is not in the scene does not exist
 }
 
 // Scope is a part of a scene. Empty fields mean all of it.
@@ -182,6 +183,9 @@ func (p *Picture) pack(groups []*group) {
 // Wide reports whether the picture needs more than the usual width of a page.
 func (p Picture) Wide() bool { return p.Width > pageWidth }
 
+// Shrinks reports whether the picture may be scaled down to the width of the window.
+func (p Picture) Shrinks() bool { return p.Width <= shrinkMax }
+
 // drawing has what boxes show beside their nodes.
 type drawing struct {
 	*Scene
@@ -233,6 +237,12 @@ func (d *drawing) hub(b *Box, n *node) {
 		if len(n.in) > 0 {
 			b.Link = "queues/" + words.Path(n.in[0].from.queues[0].Name) + "#consumers"
 		}
+	case *status.Unroutable:
+		b.Link = "dead#drops"
+		if slices.ContainsFunc(d.Exchanges, func(e client.ExchangeInfo) bool { return e.Name == x.Name }) {
+			b.Link = "exchanges/" + words.Path(x.Name)
+		}
+		b.mark(status.State{Text: "unroutable", Class: status.Notice})
 	case *client.TopicInfo:
 		b.Link = "topics/" + words.Path(x.Name)
 	case *client.ScheduleInfo:
@@ -261,6 +271,8 @@ func (n *node) note() string {
 		return strings.TrimPrefix(x.Type.String(), "x-") + " exchange"
 	case *program:
 		return x.note()
+	case *status.Unroutable:
+		return words.Count(x.Messages) + " dropped"
 	case *client.ScheduleInfo:
 		return cmp.Or(x.Cron, "every "+duration.Format(x.Every))
 	}

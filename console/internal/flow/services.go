@@ -90,15 +90,9 @@ type member struct {
 // activity is what a member does with the queues of the picture.
 type activity struct {
 	member
-	receipts  []receipt
-	publishes []client.Use
-}
-
-// controlsCelery reports whether an exchange carries the heartbeats or commands of Celery. They connect each
-// worker with all others, which would hide the ways of the tasks.
-func controlsCelery(exchange string) bool {
-	name := vhost.Original(exchange, nil)
-	return name == "celeryev" || strings.HasSuffix(name, ".pidbox")
+	receipts   []receipt
+	publishes  []client.Use
+	unroutable []client.Use
 }
 
 // queueOf returns the node to which the services of a queue have arrows, or nil. A dead-letter queue has none.
@@ -130,6 +124,12 @@ func (g *graph) activities(s *Scene, receipts []receipt) (all []*activity) {
 		if u.Publishes && g.queueOf(u.Queue) != nil {
 			a := of(u.Queue, u.Service)
 			a.publishes = append(a.publishes, u)
+		}
+	}
+	for _, x := range s.Unroutable {
+		for _, u := range x.Senders {
+			a := of(x.Name, u.Service)
+			a.unroutable = append(a.unroutable, u)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *activity) int { return cmp.Compare(a.String(), b.String()) })
@@ -176,6 +176,11 @@ func (g *graph) addServices(s *Scene, receipts []receipt) {
 				for _, u := range a.publishes {
 					g.addPublisher(n, u, feeders)
 				}
+				for _, u := range a.unroutable {
+					for _, key := range u.Keys {
+						g.connect(n, g.node(unroutable, u.Exchange), route, key, false).since = u.First
+					}
+				}
 			}
 		}
 	}
@@ -198,7 +203,7 @@ func (g *graph) addService(s *Scene, replicas []*activity) *node {
 	connections, active := map[*node]map[string]bool{}, map[*node]bool{}
 	for _, a := range replicas {
 		p.members, p.publishing = append(p.members, a.String()), p.publishing+s.Publishing[a.Service]
-		for _, u := range a.publishes {
+		for _, u := range slices.Concat(a.publishes, a.unroutable) {
 			p.doors[u.Door], p.silent = true, min(p.silent, max(0, s.Now.Sub(u.Last)))
 		}
 		for _, r := range a.receipts {

@@ -1,0 +1,55 @@
+package status
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// unroutableShown is as long as a node remembers the senders.
+const unroutableShown = 15 * time.Minute
+
+// Unroutable is an exchange or topic whose messages have lately reached no queue.
+type Unroutable struct {
+	client.DropInfo
+	Senders []client.Use // empty if they are not known
+}
+
+// UnroutableOf returns the recent unroutable messages among drops, by name. It leaves out Celery's events and
+// commands, which often have no listener.
+func UnroutableOf(drops []client.DropInfo, now time.Time) (all []Unroutable) {
+	for _, d := range drops {
+		if d.Reason != api.DropUnroutable || now.Sub(d.Last) > unroutableShown || ControlsCelery(d.Name) {
+			continue
+		}
+		// Each shard counts for the built-in exchanges. The latest drop is listed first.
+		if i := slices.IndexFunc(all, func(x Unroutable) bool { return x.Name == d.Name }); i >= 0 {
+			all[i].Messages += d.Messages
+		} else {
+			all = append(all, Unroutable{DropInfo: d})
+		}
+	}
+	slices.SortFunc(all, func(a, b Unroutable) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
+
+// AddSenders asks for the senders of unroutable messages, which needs the right look on all names.
+func AddSenders(ctx context.Context, conn *client.Conn, all []Unroutable) {
+	uses, _ := conn.Uses(ctx, client.MissingShards(new([]string))) // the counts are of use without senders
+	for _, u := range uses.Unroutable {
+		if i := slices.IndexFunc(all, func(x Unroutable) bool { return x.Name == u.Exchange }); i >= 0 {
+			all[i].Senders = append(all[i].Senders, u)
+		}
+	}
+}
+
+// ControlsCelery reports whether an exchange carries the events or commands of Celery.
+func ControlsCelery(exchange string) bool {
+	name := vhost.Original(exchange, nil)
+	return name == "celeryev" || strings.HasSuffix(name, ".pidbox")
+}
