@@ -4,8 +4,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Backlog is the number of waiting messages over time, if an outage and the peak begin
@@ -34,7 +32,7 @@ func (s *Setup) outage() time.Duration {
 	away := s.Needs.complete().DownstreamAway
 	switch {
 	case away > 0 && s.Settings.Breaker:
-		away += min(away, api.BreakerOpenMillis*time.Millisecond)
+		away += probePause(away)
 	case away > 0:
 		away += min(away, retryDelay(s.Settings.Retry, failureLimit(s.Settings)))
 	}

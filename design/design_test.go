@@ -143,6 +143,13 @@ func TestRetries(t *testing.T) {
 	}
 }
 
+func TestABreakerProlongsAnOutageByASixteenthAndAtMostTenSeconds(t *testing.T) {
+	for away, want := range map[time.Duration]float64{16 * time.Second: 17, 64 * time.Second: 68, time.Hour: 3610} {
+		s := Setup{Needs: Needs{DownstreamAway: away}, Settings: client.QueueSettings{Breaker: true}}
+		require.InDelta(t, want, s.outage().Seconds(), 0.2, away)
+	}
+}
+
 // TestWarnings checks that each setting that does not fit has its warning, and no other.
 func TestWarnings(t *testing.T) {
 	for _, c := range []struct {

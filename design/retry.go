@@ -87,6 +87,16 @@ func shortestDelay(p client.RetryPolicy, failures int) time.Duration {
 	return longest - longest/api.RetrySpread
 }
 
+// probePause returns the pause that a circuit breaker has reached at the end of an outage.
+func probePause(outage time.Duration) time.Duration {
+	pause := uint32(api.MinProbePauseMillis)
+	for left := outage.Milliseconds(); left > int64(pause) && pause < api.BreakerOpenMillis; {
+		left -= int64(pause)
+		pause = api.NextProbePause(pause, false)
+	}
+	return time.Duration(pause) * time.Millisecond
+}
+
 // breakerFailures returns how many failures of an outage count against one message at most, with a circuit breaker.
 // The breaker opens at ten failures of at least two messages. Then one failure counts every few minutes, and
 // is shared among the messages that can be probes.

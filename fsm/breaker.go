@@ -21,7 +21,8 @@ import (
 //
 //  1. Ten failures without an ack open it, and so do five downstream failures in a row. A retry votes only if
 //     its previous delivery also began after the last ack, so old poison messages do not open it. Neither
-//     does a message that fails alone on its way to the failure limit.
+//     does a message that fails alone on its way to the failure limit. A reject is no failure in a queue with
+//     KeepRejected: it judges the message, which is not lost.
 //  2. It delivers a probe after each pause, and does not wait for the result. The pause grows up to 10 s.
 //     After such a pause without a failure the probes double, for workers that settle late or in batches.
 //  3. Probes are the messages with the fewest attempts, see probe.go.
@@ -145,6 +146,7 @@ func (s *state) recordOutcome(q *queue, c *consumer, l *lease, e *ending) (count
 	case q.breaker == nil: // without a breaker, every failure counts
 	case !s.version.ProbesWithoutResults():
 		return s.recordOldOutcome(q, l.token, r, e.note)
+	case e.outcome == toDead && q.rules().KeepRejected: // rule 1
 	case r == reportSuccess:
 		s.recordAck(q, c, &l.message)
 	case r != reportNothing:
@@ -345,16 +347,20 @@ func (s *state) recordLease(q *queue, c *consumer, token uint64) {
 }
 
 // spendProbe counts a probe of a half-open breaker. After the last probe of a round, it begins the next pause.
-// Pauses grow by half, and to a higher limit after a reject, because each probe then costs a message.
 func (s *state) spendProbe(b *breaker, kind timerKind, id uint64) {
 	if !b.isHalfOpen() {
 		return
 	}
 	b.spent++
-	if b.probesLeft() == 0 {
-		b.pauseMillis = api.NextProbePause(b.pauseMillis, b.rejected)
-		s.pauseBreaker(b, kind, id)
+	if b.probesLeft() > 0 {
+		return
 	}
+	if b.rejected || s.version.ProbesOften() {
+		b.pauseMillis = api.NextProbePause(b.pauseMillis, b.rejected)
+	} else {
+		b.pauseMillis = min(b.pauseMillis+b.pauseMillis/2, api.BreakerOpenMillis)
+	}
+	s.pauseBreaker(b, kind, id)
 }
 
 // switchBreaker opens or closes a breaker by hand.

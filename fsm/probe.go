@@ -13,7 +13,7 @@ import (
 //
 //  1. A probe is a message with the fewest attempts.
 //  2. While probes fail, they alternate between the oldest and the newest such message (breaker.newest),
-//     because a burst of poison is at one end of the queue.
+//     because a burst of poison is at one end of the queue. The newest may have any priority and tenant.
 //  3. A probe breaks no promised order: a message group offers only its first message, and so does an
 //     exclusive queue.
 
@@ -27,7 +27,7 @@ func (q *queue) next(v command.Version) (c choice, ok bool) {
 	// always, in 5 unless the queue retries at once, and before that never.
 	reorders := v.ProbesWithoutResults() || (v.ProbesFreshMessages() && q.settings.Retry != api.RetryImmediate)
 	if ok && reorders && q.breaker.isHalfOpen() {
-		c = q.probe(q.breaker, c)
+		c = q.probe(v, q.breaker, c)
 	}
 	return c, ok
 }
@@ -42,7 +42,7 @@ func (s *view) probeFor(q *queue, c *consumer, next *choice) {
 	if !c.breaker.isHalfOpen() || !q.breaker.isClosed() || q.isGroup(next.subqueue) {
 		return
 	}
-	p := q.probe(c.breaker, *next)
+	p := q.probe(s.version, c.breaker, *next)
 	// The consumer cannot get a message that must be delivered alone (isolates), has expired, or exceeds its
 	// credit.
 	if m := &p.message; !q.isGroup(p.subqueue) && !q.isolates(m) && !m.isExpired(s.clock) && c.hasRoom(m.size) {
@@ -51,10 +51,12 @@ func (s *view) probeFor(q *queue, c *consumer, next *choice) {
 }
 
 // probe returns the probe of a half-open breaker, in place of the message that is next in order.
-func (q *queue) probe(b *breaker, next choice) choice {
+func (q *queue) probe(v command.Version, b *breaker, next choice) choice {
 	x := probeSearch{best: next, newest: b.newest, left: probeSearchMax}
 	switch {
 	case q.settings.Exclusive: // rule 3: next stays
+	case b.newest && q.subqueues != nil && q.settings.Fair && v.ProbesAllTenants():
+		x.searchTenants(q)
 	case b.newest && q.subqueues != nil: // the newest message may be in any subqueue of the tenant
 		x.searchTenant(q, next.tenant)
 	case !q.isGroup(next.subqueue): // in a message group, next stays (rule 3)
@@ -68,6 +70,19 @@ type probeSearch struct {
 	best   choice
 	newest bool
 	left   int // messages that it may still look at
+}
+
+// searchTenants looks at the tenants that can deliver, from the last to join the ring. They share the search
+// equally, so that the many failed messages of one tenant hide no other.
+func (x *probeSearch) searchTenants(q *queue) {
+	ring, left := &q.subqueues.ring, x.left
+	share := max(1, left/ring.Len())
+	ring.Reverse(func(_ uint64, name string) bool {
+		x.left = share
+		x.searchTenant(q, name)
+		left -= share
+		return left > 0
+	})
 }
 
 // searchTenant looks at all priorities and groups of a tenant, so that poison of a high priority hides no others.
@@ -88,6 +103,7 @@ func (x *probeSearch) searchTenant(q *queue, name string) {
 			// The starvation guard counts the deliveries that pass over lower priorities, and serves one of those
 			// after too many. A probe of a lower priority has served one too, so guarded resets that count.
 			x.best.guarded = rank>>rankShift != highest>>rankShift
+			x.best.tenant, x.best.passed = name, q.settings.StarvationGuard > 0 && t.levels()
 		}
 		return x.left > 0
 	})

@@ -38,6 +38,7 @@ type situation struct {
 	poison   float64       // share of all messages that always fail
 	held     float64       // share that a worker keeps for an hour, like Celery tasks with an ETA
 	groups   int
+	tenants  int  // of a fair queue, that share the poison; one more has the healthy messages
 	urgent   bool // poison messages have a higher priority
 	ttl      bool // all messages have a long TTL, so that none is packed
 
@@ -47,6 +48,7 @@ type situation struct {
 
 	singleActive bool
 	noBackoff    bool
+	keepRejected bool
 
 	workers    int
 	prefetch   uint32
@@ -125,7 +127,7 @@ func newWorkerSim(t testing.TB, x situation, v command.Version, breaker bool, se
 	w := &workerSim{situation: x, publisher: newDriver(t), random: rand.New(rand.NewPCG(seed, 0)),
 		events: btree.NewBTreeGOptions(less, noLocks), jobs: []*job{nil}, bySession: map[api.SessionID]*worker{}}
 	create := &command.QueueCreate{OpHeader: w.publisher.op(), Queue: "q",
-		Settings: api.QueueSettings{Breaker: breaker, Exclusive: x.singleActive, LeaseMs: uint32(x.lease.Milliseconds())}}
+		Settings: api.QueueSettings{Breaker: breaker, Exclusive: x.singleActive, Fair: x.tenants > 0, LeaseMs: uint32(x.lease.Milliseconds())}}
 	if x.noBackoff {
 		create.Settings.Retry = api.RetryImmediate
 	}
@@ -136,6 +138,7 @@ func newWorkerSim(t testing.TB, x situation, v command.Version, breaker bool, se
 		create.Settings.StarvationGuard = api.StarvationGuardOff
 	}
 	create.Options.Rules.WaitForRetry = x.singleActive && v.WaitsForRetries()
+	create.Options.Rules.KeepRejected = x.keepRejected && v.KnowsKeepRejected()
 	w.publisher.do(&command.SetVersion{Version: v})
 	w.publisher.ok(create)
 	for n := range x.workers {
@@ -154,6 +157,9 @@ func (w *workerSim) plan() {
 		var kind record.Message
 		if w.groups > 0 {
 			kind.GroupKey = fmt.Sprint(n % w.groups)
+		}
+		if w.tenants > 0 && j.poison {
+			kind.Tenant = fmt.Sprint(n % w.tenants)
 		}
 		if w.urgent && j.poison {
 			kind.Priority = new(uint8(9))

@@ -217,6 +217,12 @@ func (v Version) ProbesFreshMessages() bool { return v >= 5 }
 // whether consumers have breakers too.
 func (v Version) ProbesWithoutResults() bool { return v >= 6 }
 
+// ProbesOften reports whether the pauses of a breaker grow by a sixteenth, and not by half.
+func (v Version) ProbesOften() bool { return v >= 7 }
+
+// ProbesAllTenants reports whether a probe can be a message of a tenant whose turn it is not.
+func (v Version) ProbesAllTenants() bool { return v >= 7 }
+
 // MovesFailedGroups reports whether a message group goes to the next consumer in turn after a failure.
 func (v Version) MovesFailedGroups() bool { return v >= 6 }
 

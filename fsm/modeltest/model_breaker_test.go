@@ -31,7 +31,7 @@ func (m *Model) recordInBreakers(c *consumer, msg *message, e ending) (counts bo
 	q, now := c.queue, m.clock.LeaseMillis
 	b := q.breaker
 	switch {
-	case b == nil:
+	case b == nil, e.destination == dead && q.options.rules.KeepRejected:
 		return true
 	case e.outcome == succeeded:
 		m.closeBreakers(q, c, msg)
@@ -171,7 +171,11 @@ func (m *Model) sendProbe(b *breaker) {
 	}
 	b.running++
 	if b.running == b.round {
-		b.length = min(b.length*3/2, max(10_000, onlyIf(b.rejected, uint32(60_000))))
+		next := b.length * 3 / 2
+		if m.version >= 7 && !b.rejected {
+			next = b.length*17/16 + 1
+		}
+		b.length = min(next, max(10_000, onlyIf(b.rejected, uint32(60_000))))
 		b.state, b.until, b.running = api.BreakerIsOpen, m.clock.LeaseMillis+int64(b.length), 0
 	}
 }
@@ -183,7 +187,7 @@ func (q *queue) probe(b *breaker, next *message) *message {
 		l := msg.subqueue
 		switch {
 		case q.settings.Exclusive, msg.status != ready, msg.waitsForConsumer():
-		case l != next.subqueue && (!b.newest || l.tenant != next.subqueue.tenant):
+		case l != next.subqueue && (!b.newest || (l.tenant != next.subqueue.tenant && *q.version < 7)):
 		case l.group != "" && msg != q.servable(l):
 		case msg.attempts < best.attempts, b.newest && msg.attempts == best.attempts && msg.seq > best.seq:
 			best = msg

@@ -269,7 +269,7 @@ func (q *queue) countDelivery(msg *message) {
 	tenant := ""
 	if q.settings.Fair {
 		tenant = msg.subqueue.tenant
-		defer q.countTurn()
+		defer q.countTurn(tenant, 1)
 	}
 	first, lower := q.best(tenant)
 	switch {
@@ -486,16 +486,15 @@ func (q *queue) updateRing() {
 	}
 }
 
-// countTurn counts a delivery of the tenant whose turn it is.
-func (q *queue) countTurn() {
-	q.ring[0].used++
-	q.endTurn()
-}
-
-// endTurn ends the turn of a tenant that used its weight.
-func (q *queue) endTurn() {
-	if t := q.ring[0]; t.used >= q.weight(t.tenant) {
-		q.ring = append(q.ring[1:], &turn{tenant: t.tenant})
+// countTurn counts deliveries of a tenant, and ends its turn if it has used its weight.
+func (q *queue) countTurn(tenant string, deliveries uint32) {
+	i := slices.IndexFunc(q.ring, func(t *turn) bool { return t.tenant == tenant })
+	if i < 0 {
+		return
+	}
+	q.ring[i].used += deliveries
+	if q.ring[i].used >= q.weight(tenant) {
+		q.ring = append(slices.Delete(q.ring, i, i+1), &turn{tenant: tenant})
 	}
 }
 
@@ -512,8 +511,6 @@ func (m *Model) setWeight(x *command.TenantWeight) Outcome {
 		return busy(api.CauseTenants)
 	}
 	q.weights[x.Tenant] = max(1, x.Weight)
-	if len(q.ring) > 0 {
-		q.endTurn()
-	}
+	q.countTurn(x.Tenant, 0)
 	return answer(api.CodeOK)
 }

@@ -134,12 +134,12 @@ func (s *QueueSettings) RetryDelay(failures uint32) int64 {
 }
 
 // NextProbePause returns the pause of an open circuit breaker that follows another one, in milliseconds. It grows
-// further after a reject, because each probe then costs a message.
+// faster and further after a reject, because each probe then costs a message.
 func NextProbePause(millis uint32, rejected bool) uint32 {
 	if rejected {
 		return min(millis+millis/2, RejectPauseMillis)
 	}
-	return min(millis+millis/2, BreakerOpenMillis)
+	return min(millis+millis/16+1, BreakerOpenMillis)
 }
 
 // TopicSettings are the settings of a topic. Zero values mean the defaults.
