@@ -60,6 +60,7 @@ func TestAKeyIsGuardedFromItsVersionOnAgainstOlderClients(t *testing.T) {
 		{"consumer-timeout", 5, 6, api.CodeInvalid},
 		{"unique", 5, 6, api.CodeInvalid},
 		{"keep-rejected", 6, 7, api.CodeInvalid},
+		{"tenant-max-leased", 6, 7, api.CodeInvalid},
 		{"drop-dead-letters", 6, 7, api.CodeOK},
 		{"fair", 5, 6, api.CodeInvalid},
 		{"dedup-window", 5, 6, api.CodeInvalid},
@@ -174,6 +175,7 @@ func TestAnOldClientChangesTheSettingsThatNoPolicyGives(t *testing.T) {
 		"breaker": {Named: api.SettingBreaker}, "dispatch-rate": {Named: api.SettingDispatchRate}, "dispatch-burst": {Named: api.SettingDispatchBurst},
 		"drop-dead-letters": {Options: api.OptionsChange{RemoveRules: api.RuleDropDeadLetters}},
 		"keep-rejected":     {Options: api.OptionsChange{RemoveRules: api.RuleKeepRejected}},
+		"tenant-max-leased": {Options: api.OptionsChange{RemoveRules: api.RuleTenantMaxLeased}},
 		"dlq-ttl":           {Options: api.OptionsChange{RemoveRules: api.RuleDeadLetterTTL}},
 		"dedup-window":      {Settings: api.QueueSettings{DedupMs: 2000}},
 		"dedup-capacity":    {Settings: api.QueueSettings{DedupCapacity: 2}},
@@ -186,7 +188,7 @@ func TestAnOldClientChangesTheSettingsThatNoPolicyGives(t *testing.T) {
 		for _, key := range policy.SettingKeys {
 			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: key,
 				Settings: api.QueueSettings{Retry: api.RetryFixed, Breaker: true, DispatchRate: 5, DedupMs: 1000, DedupCapacity: 1, Fair: true},
-				Options: &api.QueueOptions{Rules: api.QueueRules{DropDeadLetters: true, KeepRejected: true, DeadLetterTTLMs: 60_000, Unique: true, UniqueReplace: true},
+				Options: &api.QueueOptions{Rules: api.QueueRules{DropDeadLetters: true, KeepRejected: true, TenantMaxLeased: 1, DeadLetterTTLMs: 60_000, Unique: true, UniqueReplace: true},
 					Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"policy_settings":{"` + key + `":1}}`}}}})
 			old.ok(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: key, Change: api.QueueChange{Settings: api.QueueSettings{MaxMessages: 7}}})
 			refusal := old.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: key, Change: changes[key]})

@@ -84,6 +84,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 	if c.NamesKeepRejected() {
 		return in.require(command.VersionKeepRejected, "keep-rejected")
 	}
+	if c.NamesTenantMaxLeased() {
+		return in.require(command.VersionTenantMaxLeased, "tenant-max-leased")
+	}
 	if c.NamesWaitForRetry() {
 		return in.require(command.VersionWaitForRetry, "waiting for retries")
 	}

@@ -29,6 +29,9 @@ const versionWaitForRetry = 6
 // versionKeepRejected is the first machine version with QueueOptions.KeepRejected.
 const versionKeepRejected = 7
 
+// versionTenantMaxLeased is the first machine version with QueueOptions.TenantMaxLeased.
+const versionTenantMaxLeased = 7
+
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 

@@ -28,8 +28,8 @@ type Subscription struct {
 	Session  bool
 	Settings QueueSettings
 	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge,
-	// WaitForRetry and DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3, MinAge 4,
-	// and WaitForRetry 6. An existing subscription that lacks one of them counts as one with other settings.
+	// WaitForRetry, TenantMaxLeased and DeadLetterTTL, as QueueOptions.Rules returns them. QueueOptions has their
+	// machine versions. An existing subscription that lacks one of them counts as one with other settings.
 	Rules QueueRules
 }
 

@@ -445,7 +445,7 @@ func (q *queue) checkTenants(subqueues, listed map[string]int) (err error) {
 	if o.tenants.Len() > api.MaxTenants+1 { // the tenant "" is always there
 		return fmt.Errorf("%d tenants", o.tenants.Len())
 	}
-	turns := 0
+	turns, leased := 0, q.leasesByTenant()
 	o.tenants.Scan(func(name string, t *tenant) bool {
 		if t.turn != 0 {
 			turns++
@@ -454,6 +454,8 @@ func (q *queue) checkTenants(subqueues, listed map[string]int) (err error) {
 		switch {
 		case t.name != name || len(name) > api.MaxKeyBytes || t.subqueues != subqueues[name] || t.ready.Len() != listed[name]:
 			err = fmt.Errorf("tenant %q: %d subqueues, %d listed", name, t.subqueues, t.ready.Len())
+		case t.leased != leased[name]:
+			err = fmt.Errorf("tenant %q: %d leases counted, %d found", name, t.leased, leased[name])
 		case name != "" && t.subqueues == 0 && t.weight == 0: // such a tenant is removed
 			err = fmt.Errorf("tenant %q has nothing", name)
 		// The default weight 1 is stored as 0. A queue that is not fair has only the tenant "", without a weight.
@@ -461,7 +463,7 @@ func (q *queue) checkTenants(subqueues, listed map[string]int) (err error) {
 			err = fmt.Errorf("tenant %q: weight %d", name, t.weight)
 		case t.guard > 0 && t.ready.Len() == 0: // guard counts the deliveries that passed over a lower priority
 			err = fmt.Errorf("tenant %q: starvation guard at %d without ready messages", name, t.guard)
-		case (t.turn != 0) != (q.settings.Fair && t.ready.Len() > 0) || (t.turn != 0 && (!in || at != name)):
+		case (t.turn != 0) != (q.settings.Fair && q.canServe(t)) || (t.turn != 0 && (!in || at != name)):
 			err = fmt.Errorf("tenant %q: turn %d, %d subqueues can be served", name, t.turn, t.ready.Len())
 		case t.used > 0 && (t.turn == 0 || t.used >= t.quantum()): // a turn ends when the tenant has got its quantum of messages
 			err = fmt.Errorf("tenant %q: %d of %d used", name, t.used, t.quantum())
@@ -472,6 +474,22 @@ func (q *queue) checkTenants(subqueues, listed map[string]int) (err error) {
 		err = fmt.Errorf("%d turns, %d in the ring", turns, o.ring.Len())
 	}
 	return err
+}
+
+// leasesByTenant counts tenant.leased again.
+func (q *queue) leasesByTenant() map[string]uint64 {
+	leased := map[string]uint64{}
+	q.subqueues.all.Scan(func(_ uint32, l *subqueue) bool {
+		leased[l.tenant] += uint64(l.leased)
+		return true
+	})
+	q.waiting.Scan(func(_ uint64, m message) bool {
+		if l, ok := q.subqueues.all.Get(m.subqueue); ok && m.flags&flagReserved != 0 {
+			leased[l.tenant]++
+		}
+		return true
+	})
+	return leased
 }
 
 // checkSuspect checks that a message suspected of a crash is the only lease of its

@@ -74,10 +74,12 @@ func (x *offerRun) step() {
 
 func TestOfferIsWhatATakeGets(t *testing.T) {
 	offered, heldBack := 0, 0
-	for seed := range uint64(300) {
+	for seed := range uint64(360) {
 		x := &offerRun{t: t, s: newState(1), rng: rand.New(rand.NewPCG(seed, 0))}
 		settings := x.feed().settings()
 		settings.Exclusive, settings.MaxMessages, settings.MaxBytes = seed%5 == 0, 0, 0
+		limitsTenants := seed >= 300
+		settings.Fair = settings.Fair || limitsTenants
 		x.apply(&command.SetVersion{Version: command.VersionTakes}, &command.Open{Session: sessionID("a")},
 			&command.Attach{Session: sessionID("a"), Epoch: 1, Node: "n"}, &command.QueueCreate{OpHeader: x.header(), Queue: "q", Settings: settings})
 		if seed >= 200 && settings.Exclusive {
@@ -86,6 +88,10 @@ func TestOfferIsWhatATakeGets(t *testing.T) {
 		}
 		id, created := x.s.QueueID("q")
 		for i := 0; i < 150 && created; i++ {
+			if limitsTenants && i%30 == 0 {
+				x.apply(&command.SetVersion{Version: command.VersionTenantMaxLeased}, limitTenants(x.header(), x.rng.Uint64N(4)))
+				x.s = copyOf(t, x.s)
+			}
 			x.step()
 			if x.rng.IntN(4) > 0 {
 				continue

@@ -158,11 +158,7 @@ func (q *Queue) ownSettings() *settings.Queue {
 // settingFields returns a field for each setting that a queue or a subscription has.
 func settingFields(scope settings.Scope) (all []field[Queue]) {
 	for _, s := range settings.For(scope) {
-		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) {
-			both := settings.Queue{QueueSettings: q.Settings, QueueOptions: q.Options}
-			s.Set(&both, v)
-			q.Settings, q.Options = both.QueueSettings, both.QueueOptions
-		})
+		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) { q.set(s, v) })
 		// The durability keeps the zero role, roleFixed. All other settings can be changed.
 		if s.IsOption() {
 			f.role = roleOption
@@ -176,41 +172,46 @@ func settingFields(scope settings.Scope) (all []field[Queue]) {
 		if subscriptionOverflow || optionalDuration {
 			f.byDefault = ""
 		}
-		if w, is := policySwitches[s.Flag]; is {
-			f.write = w.write
+		if lateOptions[s.Flag] != nil {
+			f.write = func(q *Queue) *yaml.Node { return q.writeLateOption(s) }
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// policySwitch is an option that a policy can switch on, and that an older release leaves out of its exports.
-type policySwitch struct {
-	in       func(*Queue) *bool
-	recorded func(policy.Declared) bool
+// lateOptions are the options that a policy can give, and that an older release leaves out of its exports. Each
+// function returns the text of the value that a queue's label records.
+var lateOptions = map[string]func(d policy.Declared, key string) string{
+	"wait-for-retry":       func(d policy.Declared, _ string) string { return strconv.FormatBool(d.WaitsForRetry()) },
+	policy.KeepRejected:    policy.Declared.Setting,
+	policy.TenantMaxLeased: policy.Declared.Setting,
 }
 
-// policySwitches has these options by their keys.
-var policySwitches = map[string]policySwitch{
-	"wait-for-retry": {func(q *Queue) *bool { return &q.Options.WaitForRetry }, policy.Declared.WaitsForRetry},
-	policy.KeepRejected: {
-		func(q *Queue) *bool { return &q.Options.KeepRejected },
-		func(d policy.Declared) bool { return d.Switches(policy.KeepRejected, true) },
-	},
-}
-
-// byPolicy reports whether the label of a queue says that a policy has switched the option on.
-func (w policySwitch) byPolicy(q *Queue) bool {
-	return w.recorded(policy.ReadLabels(q.Name, q.Options.Labels))
-}
-
-// write writes the option. Other keys are left out when they are false. This one is written even as false if a
-// policy gives it, because keepSwitches may read a missing key as true then.
-func (w policySwitch) write(q *Queue) *yaml.Node {
-	if !*w.in(q) && !w.byPolicy(q) {
+// byPolicy returns the value that a policy has given one of lateOptions, or nil for none or the default.
+func (q *Queue) byPolicy(s *settings.Setting) any {
+	v, err := s.Parse(lateOptions[s.Flag](policy.ReadLabels(q.Name, q.Options.Labels), s.Flag))
+	if err != nil || v == s.DefaultValue() {
 		return nil
 	}
-	return plainNode(strconv.FormatBool(*w.in(q)))
+	return v
+}
+
+// writeLateOption writes one of lateOptions. Other keys are left out when they have their default. This one is
+// written even then if a policy gives it, because keepLateOptions may read a missing key as the policy's value.
+func (q *Queue) writeLateOption(s *settings.Setting) *yaml.Node {
+	v := s.Get(q.ownSettings())
+	if v == s.DefaultValue() && q.byPolicy(s) == nil {
+		return nil
+	}
+	return plainNode(s.Format(v))
+}
+
+// set gives a setting a value.
+func (q *Queue) set(s *settings.Setting, v any) {
+	both := settings.Queue{QueueSettings: q.Settings, QueueOptions: q.Options}
+	s.Set(&both, v)
+	q.Settings, q.Options = both.QueueSettings, both.QueueOptions
 }
 
 // settingField returns the field for one setting. get returns all settings of a definition, and set stores

@@ -34,6 +34,12 @@ const VersionKeepRejected Version = 7
 // KnowsKeepRejected reports whether a queue can keep its rejected messages while it drops its overflow.
 func (v Version) KnowsKeepRejected() bool { return v >= VersionKeepRejected }
 
+// VersionTenantMaxLeased is the first version with the option TenantMaxLeased.
+const VersionTenantMaxLeased Version = 7
+
+// LimitsTenantLeases reports whether a fair queue can limit the leased messages of each tenant.
+func (v Version) LimitsTenantLeases() bool { return v >= VersionTenantMaxLeased }
+
 // RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
 // age counts from then, and its deliveries say that it was moved.
 func (v Version) RemembersMoves() bool { return v >= 4 }
@@ -153,17 +159,22 @@ func (f *codec) options(o *api.QueueOptions) {
 	f.bool(&r.Unique)
 	f.bool(&r.UniqueReplace)
 	f.uint(&r.DeadLetterTTLMs)
-	// Versions 4, 6 and 7 have each added a field. A field is written, even as zero, if a later one is set.
-	if !f.extended(r.MinAgeMs != 0 || r.WaitForRetry || r.KeepRejected) {
+	// Versions 4, 6 and 7 have added fields. A field is written, even as zero, if a later one is set.
+	needs7 := r.KeepRejected || r.TenantMaxLeased != 0
+	if !f.extended(r.MinAgeMs != 0 || r.WaitForRetry || needs7) {
 		return
 	}
 	f.uint(&r.MinAgeMs)
-	if !f.extended(r.WaitForRetry || r.KeepRejected) {
+	if !f.extended(r.WaitForRetry || needs7) {
 		return
 	}
 	f.bool(&r.WaitForRetry)
-	if f.extended(r.KeepRejected) {
-		f.bool(&r.KeepRejected)
+	if !f.extended(needs7) {
+		return
+	}
+	f.bool(&r.KeepRejected)
+	if f.extended(r.TenantMaxLeased != 0) {
+		f.uint(&r.TenantMaxLeased)
 	}
 }
 

@@ -62,6 +62,11 @@ func (c *OptionsChange) NamesKeepRejected() bool {
 	return c.Set.Rules.KeepRejected || c.RemoveRules&RuleKeepRejected != 0
 }
 
+// NamesTenantMaxLeased reports whether the change sets or removes TenantMaxLeased, which needs machine version 7.
+func (c *OptionsChange) NamesTenantMaxLeased() bool {
+	return c.Set.Rules.TenantMaxLeased != 0 || c.RemoveRules&RuleTenantMaxLeased != 0
+}
+
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (c *OptionsChange) Fault() (Code, string) {

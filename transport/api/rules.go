@@ -43,13 +43,14 @@ type QueueRules struct {
 
 	// From machine version 7 on:
 
-	KeepRejected bool // DropDeadLetters drops only overflow, and rejected and failed letters wait for a route
+	KeepRejected    bool   // DropDeadLetters drops only overflow, and rejected and failed letters wait for a route
+	TenantMaxLeased uint64 // messages of one tenant of a fair queue that may be leased at once; 0: no limit
 }
 
 // FitSubscription reports whether a subscription can have the rules.
 func (r QueueRules) FitSubscription() bool {
 	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs,
-		WaitForRetry: r.WaitForRetry}
+		WaitForRetry: r.WaitForRetry, TenantMaxLeased: r.TenantMaxLeased}
 }
 
 // OrNone returns the rules, or for nil the zero value.
@@ -98,8 +99,9 @@ const (
 	RuleMinAge
 	RuleWaitForRetry
 	RuleKeepRejected
+	RuleTenantMaxLeased
 
-	allRules = RuleKeepRejected<<1 - 1
+	allRules = RuleTenantMaxLeased<<1 - 1
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -119,6 +121,7 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeField(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
 	changeField(&r.WaitForRetry, set.WaitForRetry, remove&RuleWaitForRetry)
 	changeField(&r.KeepRejected, set.KeepRejected, remove&RuleKeepRejected)
+	changeField(&r.TenantMaxLeased, set.TenantMaxLeased, remove&RuleTenantMaxLeased)
 	return r
 }
 
@@ -172,6 +175,7 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.DeadLetterTTLMs > 0, "dead letters expire after %s", duration.Format(time.Duration(r.DeadLetterTTLMs)*time.Millisecond))
 	add(r.MinAgeMs > 0, "no message expires before it has waited %s", duration.Format(time.Duration(r.MinAgeMs)*time.Millisecond))
 	add(r.WaitForRetry, "waits for retries")
+	add(r.TenantMaxLeased > 0, "at most %s for each tenant", Count(r.TenantMaxLeased, "leased message"))
 	add(r.Unique && !r.UniqueReplace, "unique jobs")
 	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts

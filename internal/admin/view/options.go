@@ -23,6 +23,7 @@ type Options struct {
 	MinAgeMillis       uint64  `json:"min_age_ms,omitempty"`
 	WaitForRetry       bool    `json:"wait_for_retry,omitempty"`
 	KeepRejected       bool    `json:"keep_rejected,omitempty"`
+	TenantMaxLeased    uint64  `json:"tenant_max_leased,omitempty"`
 }
 
 func optionsOf(q *client.QueueInfo) Options {
@@ -33,7 +34,7 @@ func optionsOf(q *client.QueueInfo) Options {
 		RefuseWhenFull: r.RefuseWhenFull, MaxPriority: optional(r.MaxPriority.Set, r.MaxPriority.Max), DropDeadLetters: r.DropDeadLetters,
 		DeadLetterExchange: optional(route.Set, route.Exchange), DeadLetterKey: optional(route.HasKey, route.Key),
 		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace, MinAgeMillis: r.MinAgeMs,
-		WaitForRetry: r.WaitForRetry, KeepRejected: r.KeepRejected,
+		WaitForRetry: r.WaitForRetry, KeepRejected: r.KeepRejected, TenantMaxLeased: r.TenantMaxLeased,
 	}
 }
 

@@ -3,7 +3,6 @@ package policy
 import (
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -70,12 +69,14 @@ func (d Declared) HasBackoffKey() bool {
 	return given && retry != "immediate" && (d.Type != Quorum || (!delayed && !d.HasArgument(RetryType)))
 }
 
-// Switches reports whether the policies give one of SettingKeys this value. An update may have changed it since.
-func (d Declared) Switches(key string, on bool) bool {
+// Setting returns the value that the policies give one of SettingKeys, or "". An update may have changed it since.
+func (d Declared) Setting(key string) string {
 	field, _ := d.entries.Get(vhost.SettingsField)
 	settings, _ := field.Table()
-	v, _ := settings.Get(key)
-	return v.String() == strconv.FormatBool(on)
+	if v, given := settings.Get(key); given {
+		return v.String()
+	}
+	return ""
 }
 
 // WaitsForRetry reports whether a policy has switched on wait-for-retry. An update may have switched it off since.

@@ -65,6 +65,8 @@ const (
 	Unique        = "unique"
 	UniqueReplace = "unique-replace"
 	Fair          = "fair"
+
+	TenantMaxLeased = "tenant-max-leased"
 )
 
 // DedupVersion is the first machine version in which policies and arguments give deduplication and fairness.
@@ -123,6 +125,7 @@ var keyTable = []keyRow{
 	{UniqueReplace, setting, DedupVersion, "UniqueReplace"},
 	{Fair, setting, DedupVersion, "Fair"},
 	{KeepRejected, setting, 7, "KeepRejected"},
+	{TenantMaxLeased, setting, 7, "TenantMaxLeased"},
 }
 
 var (
@@ -343,7 +346,7 @@ func mergeSettings(operator, ordinary table.Table) (merged table.Table) {
 	for _, key := range SettingKeys {
 		first, byOperator := operator.Get(key)
 		second, byOrdinary := ordinary.Get(key)
-		isLimit := key == "failure-limit" || key == "dispatch-rate"
+		isLimit := key == "failure-limit" || key == "dispatch-rate" || key == TenantMaxLeased
 		if byOrdinary && (!byOperator || (isLimit && limit(second) < limit(first))) {
 			merged = merged.With(key, second)
 		} else if byOperator {

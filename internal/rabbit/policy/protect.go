@@ -34,7 +34,7 @@ const OverflowWarning = `will keep all overflow as dead letters, so the length l
 // out collect in a dead-letter queue without a limit.
 func (d Declared) KeepsOverflow(s api.QueueSettings, o api.QueueOptions) bool {
 	forwards := o.DeadLetterTarget != "" || o.Rules.DeadLetterRoute.Set
-	if !d.Switches(DropDead, false) || forwards || s.DLQMessages > 0 || s.DLQBytes > 0 {
+	if d.Setting(DropDead) != "false" || forwards || s.DLQMessages > 0 || s.DLQBytes > 0 {
 		return false
 	}
 	return slices.ContainsFunc(api.QueueLimits(s, o, api.QueueUse{}), func(l api.QueueLimit) bool {

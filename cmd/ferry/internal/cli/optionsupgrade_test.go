@@ -28,7 +28,7 @@ func eraseNothingThatIsNew(t *testing.T, program string) {
 		require.NoError(t, err, "%s: %s", line, out)
 		return string(out)
 	}
-	const options = " --unique-replace --dlq-ttl 7d --min-age 1h --wait-for-retry"
+	const options = " --unique-replace --dlq-ttl 7d --min-age 1h --wait-for-retry --tenant-max-leased 2"
 	r.ok("queue create jobs --max-ready 9 --keep-rejected --dead-letter-to failed"+options, "topic create events", "topic subscribe events audit"+options)
 	for queue, create := range map[string]string{"jobs": "queue create jobs", "audit": "topic subscribe events audit"} {
 		_, err := r.admin.Schedules().Create(r.step(), client.Schedule{Target: queue, Name: "daily", Every: 24 * time.Hour})
