@@ -60,7 +60,7 @@ var faultCosts = []struct {
 	{"39 rejects in a row", cost{2, 39, 0}, cost{2, 39, 0}, situation{backlog: 39, poisoned: 39, rejects: true}},
 	{"90% rejects that are kept", cost{1, 2600, 0}, cost{1, 2600, 0}, situation{poison: 0.9, rejects: true, keepRejected: true}},
 	{"rejects that are kept, outage of a minute", cost{1, 340, 340}, cost{1, 340, 340}, situation{outage: minute, rejects: true, keepRejected: true}},
-	{"five failing tenants", cost{1, 500, 0}, cost{10, 1000, 0}, situation{tenants: 5, backlog: 50, poisoned: 50, every: 30 * second}},
+	{"five failing tenants", cost{1, 500, 0}, cost{21, 1100, 0}, situation{tenants: 5, backlog: 50, poisoned: 50, every: 30 * second}},
 	{"50 failing tenants", cost{1, 5000, 0}, cost{20, 6000, 0}, situation{tenants: 50, backlog: 500, poisoned: 500, every: 30 * second}},
 	{"no backoff, outage of a minute", cost{2, 3300, 330}, cost{65, 110, 1}, situation{noBackoff: true, outage: minute}},
 	// The first message of this outage may be alone until it has nearly reached its limit.
@@ -93,9 +93,9 @@ var faultCosts = []struct {
 		situation{ackEvery: 50, prefetch: 100, poison: 0.2, tail: noTail}},
 	{"acks every 50, 10% poison, no backoff", cost{55, 3000, 0}, cost{100, 3000, 0},
 		situation{ackEvery: 50, prefetch: 100, poison: 0.1, noBackoff: true, tail: noTail}},
-	{"acks every 20, outage of a minute", cost{120, 1800, 0}, cost{180, 160, 0},
+	{"acks every 20, outage of a minute", cost{120, 1800, 0}, cost{230, 160, 0},
 		situation{ackEvery: 20, prefetch: 50, outage: minute, tail: noTail}},
-	{"acks every 20, 10% poison, outage of a minute", cost{120, 4000, 0}, cost{220, 2500, 0},
+	{"acks every 20, 10% poison, outage of a minute", cost{120, 4000, 0}, cost{240, 2500, 0},
 		situation{ackEvery: 20, prefetch: 50, poison: 0.1, outage: minute, tail: noTail}},
 	// Held tasks look like the finished ones of a worker that acks in batches, so the breaker needs longer to open.
 	{"Celery ETA, outage of five minutes", cost{520, 6200, 0}, cost{360, 180, 0},

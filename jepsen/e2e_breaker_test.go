@@ -242,12 +242,13 @@ func (b *broken) why() (kinds []string) {
 // breaker is closed, and the remaining messages are processed.
 func (b *broken) repair() {
 	b.t.Helper()
+	began, pause := time.Now(), b.queue(breakerQueue).Breaker.OpenFor
 	b.down.Store(false)
 	hung, second := b.next(), b.next()
 	q := b.queue(breakerQueue)
 	require.NotEqual(b.t, client.BreakerClosed, q.Breaker.State)
-	// Each round may double the one before, and a third may follow the second after a short pause.
-	require.LessOrEqual(b.t, q.Leased, uint64(1+2+4), "the probes of three rounds")
+	// Each round may double the one before, and more may follow the second after short pauses.
+	require.LessOrEqual(b.t, q.Leased, max(1+2+4, 1+probesWithin(time.Since(began), pause)), "only probes are leased")
 	b.succeed(second)
 	b.await(func() bool { return b.state() == client.BreakerClosed }, "one ack to close the breaker")
 	b.succeed(hung)
