@@ -198,11 +198,12 @@ func (in *intake) dropEnded() {
 
 // detach reports to the groups that the sessions of this connection are detached.
 func (in *intake) detach() {
-	cause := command.DetachConnection
-	if in.c.b.conns.isDraining() { // the client was sent away, and returns through another node
-		cause = command.DetachNodeLost
-	}
+	sentAway := in.c.b.conns.isDraining() // the client returns through another node
 	for _, h := range in.handles {
+		cause := command.DetachConnection
+		if sentAway && h.shard.version().AwaitsConsumers() {
+			cause = command.DetachNodeLost
+		}
 		in.c.b.queries.former.addFormer(h) // so that the timeline of a message can still name this client
 		h.Detach(cause)
 	}
