@@ -328,7 +328,9 @@ func (d *Delivery) beginInTx(op string, item api.SettleItem) (*settle, error) {
 func endInTx(began []*settle, r *transport.Result, refused *Error) {
 	if refused == nil || refused.Code != api.CodeLeaseLost {
 		for _, s := range began {
-			s.d.endInTx(s, refused)
+			if s != nil {
+				s.d.endInTx(s, refused)
+			}
 		}
 		return
 	}
@@ -339,9 +341,11 @@ func endInTx(began []*settle, r *transport.Result, refused *Error) {
 	// The other deliveries get an error that does not say "lease lost", or they would count as lost too.
 	held := errorf(api.CodeConflict, refused.Op, refused.Resource, "another delivery's lease is lost")
 	for _, s := range began {
-		if s == lost {
+		switch s {
+		case nil: // a message from Conn.Take
+		case lost:
 			s.d.endInTx(s, refused)
-		} else {
+		default:
 			s.d.endInTx(s, held)
 		}
 	}
@@ -378,8 +382,7 @@ func lostOf(began []*settle, r *transport.Result) *settle {
 	if err == nil && n >= 0 && n < len(began) {
 		return began[n]
 	}
-	// Without an index, a single settle must be the lost one. An index beyond began gives nil: it is that of a
-	// message from Conn.Take, and those come last in a Tx.
+	// Without an index, a single settle must be the lost one.
 	if err != nil && len(began) == 1 {
 		return began[0]
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -31,7 +32,7 @@ import (
 type Tx struct {
 	c         *Conn
 	settles   []txSettle
-	taken     []Settlement              // of messages from Take; sent behind the settles
+	taken     []txTaken                 // of messages from Take
 	publishes []transport.CommitPublish // the encoded messages
 	routed    []string                  // for checkShards: the exchanges of Tx.Route, or for the default exchange the queues
 	messages  int                       // in all publishes
@@ -46,6 +47,11 @@ type txSettle struct {
 	d    *Delivery
 	op   string
 	item api.SettleItem
+}
+
+type txTaken struct {
+	Settlement
+	index int // among all settles of the Tx
 }
 
 const (
@@ -89,7 +95,7 @@ func (t *Tx) Settle(s Settlement) {
 		t.wrong(err)
 		return
 	}
-	t.taken = append(t.taken, s)
+	t.taken = append(t.taken, txTaken{s, len(t.settles) + len(t.taken)})
 	t.bytes += settleBytes + len(s.item.Error)
 	t.fits(s.op, "")
 }
@@ -336,7 +342,8 @@ func (t *Tx) commitOnce(ctx context.Context, patient bool) (TxResult, error) {
 	return t.result(ctl.group, &r), nil
 }
 
-// begin starts the settles of all deliveries, or of none.
+// begin starts the settles of all deliveries, or of none. Both lists are in the order of the calls, and
+// began has nil for a taken message.
 func (t *Tx) begin() (began []*settle, items []api.SettleItem, err error) {
 	for _, each := range t.settles {
 		s, err := each.d.beginInTx(each.op, each.item)
@@ -352,7 +359,7 @@ func (t *Tx) begin() (began []*settle, items []api.SettleItem, err error) {
 		items = append(items, s.item)
 	}
 	for _, s := range t.taken {
-		items = append(items, s.item)
+		began, items = slices.Insert(began, s.index, nil), slices.Insert(items, s.index, s.item)
 	}
 	return began, items, nil
 }

@@ -44,6 +44,7 @@ type Channel struct {
 	tx        *transaction // nil before tx.select
 	settling  []unacked    // reused by each settle
 	getWaits  bool         // a settle other than the ack of a get may be unanswered
+	nackedGet bool         // the last settle other than an ack was of a get
 }
 
 // NewChannel returns a channel without consumers, confirms or a transaction.
@@ -85,7 +86,7 @@ func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error 
 }
 
 // Handle serves any method but basic.publish, and sends its answer. For basic.ack, basic.nack and
-// basic.reject it waits only in lowerCredit.
+// basic.reject it waits only in lowerCredit and applyInOrder.
 func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 	switch m := method.(type) {
 	case *frame.BasicAck:
@@ -171,10 +172,28 @@ func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how act
 	if c.tx != nil {
 		err = c.tx.settle(list, how)
 	} else {
-		c.apply(ctx, list, how)
+		c.applyInOrder(ctx, list, how)
 	}
 	c.settling = reuse(list)
 	return err
+}
+
+// applyInOrder is like apply, and keeps the order of redeliveries and dead letters. The settles of gets and those of
+// consumers can overtake each other in the client, so a nack of one kind waits for the answers to the other.
+func (c *Channel) applyInOrder(ctx context.Context, list []unacked, how action) {
+	for how != ack {
+		n := slices.IndexFunc(list, func(u unacked) bool { return (u.consumer == nil) != c.nackedGet })
+		if n < 0 {
+			break
+		}
+		if n > 0 {
+			c.apply(ctx, list[:n], how)
+		}
+		c.settler.sendRejects()
+		_ = c.settler.requested.wait(ctx) // the connection is closing
+		list, c.nackedGet = list[n:], !c.nackedGet
+	}
+	c.apply(ctx, list, how)
 }
 
 // apply settles removed messages, after the channel's earlier publishes.
@@ -198,7 +217,7 @@ func (c *Channel) recover(ctx context.Context, requeue bool) error {
 	if !requeue {
 		return frame.Errorf(frame.NotImplemented, "requeue=false")
 	}
-	c.apply(ctx, c.deliverer.removeAll(), giveBack)
+	c.applyInOrder(ctx, c.deliverer.removeAll(), giveBack)
 	return c.settler.requested.wait(ctx)
 }
 

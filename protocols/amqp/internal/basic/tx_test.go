@@ -10,6 +10,46 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+func TestNacksOfGetsAndDeliveriesKeepTheirOrder(t *testing.T) {
+	// hold leaves a and c unacked from gets, and b and d from consumers.
+	hold := func(p *program, arguments amqp.Table) (*program, <-chan amqp.Delivery) {
+		p = p.withQueue(".source", arguments)
+		p.send("ab")
+		p.get()
+		p.expect(p.consume(p.queue, "first", false), "b")
+		p.must(p.Cancel("first", false))
+		p.send("cd")
+		p.get()
+		deliveries := p.consume(p.queue, "second", false)
+		p.expect(deliveries, "d")
+		return p, deliveries
+	}
+	deadLetters := func(nack func(*program)) func(*testing.T, *program) {
+		return func(_ *testing.T, dead *program) {
+			p, _ := hold(dead, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.queue})
+			nack(p)
+			dead.expect(dead.consume(dead.queue, "", true), "abcd")
+		}
+	}
+	tests{
+		"requeued": func(_ *testing.T, p *program) {
+			p, deliveries := hold(p, nil)
+			p.must(p.Nack(4, true, true))
+			p.expect(deliveries, "abcd")
+		},
+		"one by one": deadLetters(func(p *program) {
+			for tag := range uint64(4) {
+				p.must(p.Nack(tag+1, false, false))
+			}
+		}),
+		"in a transaction": deadLetters(func(p *program) {
+			p.must(p.Tx())
+			p.must(p.Nack(4, true, false))
+			p.must(p.TxCommit())
+		}),
+	}.run(t)
+}
+
 func TestTransaction(t *testing.T) {
 	tests{
 		"a rollback drops publishes and makes tags valid again": func(t *testing.T, p *program) {
