@@ -34,7 +34,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-oslo test-console test-doors test-access test-release test-api test-rolling test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart fuzz clean
+.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-oslo test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart fuzz clean
 
 ##@ Everyday
 
@@ -130,6 +130,9 @@ test-overload: build ## eight overloads through the protocols, on nodes with 256
 
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
 	scripts/test-oslo.sh
+
+test-rabbitmq: ## compare SEEDS random AMQP programs with Debian's rabbitmq-server, and through changes of the leader
+	scripts/test-rabbitmq.sh $(SEED) $(SEEDS)
 
 test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
 	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$'

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
@@ -159,4 +161,42 @@ func dump(run *history.Run, queue string) {
 			fmt.Printf("op %s consumer %d %s\n", o, o.Consumer, o.Error)
 		}
 	}
+}
+
+// runCluster runs a test on a fake clock, with a cluster that has a leader and no workload.
+func runCluster(t *testing.T, d *decisions, test func(context.Context, *testing.T, *World, *client.Conn)) {
+	synctest.Test(t, func(t *testing.T) {
+		logger := slog.New(slog.DiscardHandler)
+		if *debug {
+			logger = slog.New(slog.NewTextHandler(os.Stdout, nil))
+		}
+		w := newWorld(d, newTrace(nil), logger)
+		end := make(chan struct{})
+		for _, h := range w.Hosts {
+			go h.run(end)
+			h.do(func() { h.wanted = true })
+		}
+		defer func() {
+			close(end)
+			for _, h := range w.Hosts {
+				<-h.gone
+			}
+			time.Sleep(bubbleEnds)
+		}()
+		for w.leader(0) == nil {
+			time.Sleep(time.Second)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		conn, err := client.Dial(ctx, w.url(0), client.WithDialer(w.Network.Host(clients).Dial))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() {
+			if err := conn.Close(); err != nil {
+				t.Error(err)
+			}
+		}()
+		test(ctx, t, w, conn)
+	})
 }

@@ -2,10 +2,7 @@ package sim
 
 import (
 	"context"
-	"log/slog"
-	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -26,40 +23,9 @@ type diskTest struct {
 }
 
 func runDiskTest(t *testing.T, test func(*testing.T, *diskTest)) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newDecisions(1)
-		d.nodes, d.groups, d.fsync, d.group = 3, shardGroups, 2*time.Millisecond, cluster.GroupOptions{}
-		logger := slog.New(slog.DiscardHandler)
-		if *debug {
-			logger = slog.New(slog.NewTextHandler(os.Stdout, nil))
-		}
-		w := newWorld(d, newTrace(nil), logger)
-		end := make(chan struct{})
-		for _, h := range w.Hosts {
-			go h.run(end)
-			h.do(func() { h.wanted = true })
-		}
-		defer func() {
-			close(end)
-			for _, h := range w.Hosts {
-				<-h.gone
-			}
-			time.Sleep(bubbleEnds)
-		}()
-		for w.leader(0) == nil {
-			time.Sleep(time.Second)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
-		conn, err := client.Dial(ctx, w.url(0), client.WithDialer(w.Network.Host(clients).Dial))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if err := conn.Close(); err != nil {
-				t.Error(err)
-			}
-		}()
+	d := newDecisions(1)
+	d.nodes, d.groups, d.fsync, d.group = 3, shardGroups, 2*time.Millisecond, cluster.GroupOptions{}
+	runCluster(t, d, func(ctx context.Context, t *testing.T, w *World, conn *client.Conn) {
 		if err := conn.CreateQueue(ctx, "q", client.QueueSettings{}); err != nil {
 			t.Fatal(err)
 		}

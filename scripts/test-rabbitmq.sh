@@ -1,0 +1,22 @@
+#!/bin/sh
+# Compares random AMQP programs on a calm cluster with one whose leader changes, and with RabbitMQ on loopback.
+# Usage: scripts/test-rabbitmq.sh FIRST_SEED PROGRAMS
+set -u
+cd "$(dirname "$0")/.." || exit 1
+
+target=test-rabbitmq first=$1 programs=$2
+. scripts/parts.sh
+
+# The script does not install it, because the package starts a broker on all addresses.
+require "Debian's package rabbitmq-server" test -x /usr/lib/rabbitmq/bin/rabbitmq-server
+
+export BENCH_DIR="$dir" NODES=1
+trap 'scripts/peers/cluster.sh stop rabbit; rm -rf "$dir"' EXIT
+scripts/peers/cluster.sh start rabbit || exit 1
+read -r _ _ address _ <"$dir/rabbit/nodes"
+
+compare() { GOGC=400 tests -tags long ./jepsen/sim -from "$first" -programs "$programs" "$@"; }
+
+part rabbitmq compare -run '^TestAMQPProgramsRunAsOnRabbitMQ$' -parallel 16 -rabbitmq "${address##*:}"
+part leaders compare -run '^TestAMQPProgramsNoticeNoChangeOfLeader$'
+finish
