@@ -24,7 +24,7 @@ import (
 //     does a message that fails alone on its way to the failure limit. A reject is no failure in a queue with
 //     KeepRejected: it judges the message, which is not lost.
 //  2. It delivers a probe after each pause, and does not wait for the result. The pause grows up to 10 s.
-//     After such a pause without a failure the probes double, for workers that settle late or in batches.
+//     After a long pause without a failure the probes double, for workers that settle late or in batches.
 //  3. Probes are the messages with the fewest attempts, see probe.go.
 //  4. Unless it is closed, a failure counts against its message only if none has counted for five minutes.
 //     In a message group or an exclusive queue, where the message holds up others, this is one minute.
@@ -306,16 +306,22 @@ func (s *state) pauseBreaker(b *breaker, kind timerKind, id uint64) {
 	s.timers.move(kind, id, &b.until, s.clock.LeaseMillis+int64(b.pauseMillis))
 }
 
+// longPauseMillis is the pause that slowly growing pauses reach in the first minute of an outage.
+const longPauseMillis = 3000
+
 // endPause makes a breaker half open, and begins a round of probes. A round has one probe, or twice as many
-// as the last round if the pause is at its longest and nothing has failed since (rule 2).
+// as the last round if the pause is long and nothing has failed since (rule 2).
 func (s *state) endPause(b *breaker, kind timerKind, id uint64) {
 	s.timers.move(kind, id, &b.until, 0)
 	if !s.version.ProbesWithoutResults() {
 		b.beginOldRound(1)
 		return
 	}
-	round := uint32(1)
-	if b.silent && b.pauseMillis >= api.BreakerOpenMillis {
+	round, long := uint32(1), uint32(api.BreakerOpenMillis)
+	if s.version.ProbesOften() && !b.rejected {
+		long = longPauseMillis
+	}
+	if b.silent && b.pauseMillis >= long {
 		round = min(2*b.round, probesMax)
 	}
 	// While probes fail, they alternate between the oldest and the newest message. Otherwise they take the oldest.

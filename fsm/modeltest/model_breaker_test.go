@@ -157,7 +157,7 @@ func (m *Model) forgetConsumerBreakers(q *queue) {
 
 func (m *Model) endPause(b *breaker) {
 	round := uint64(1)
-	if m.version >= 6 && !b.failed && b.length >= 10_000 {
+	if m.version >= 6 && !b.failed && (b.length >= 10_000 || (m.version >= 7 && !b.rejected && b.length >= 3000)) {
 		round = min(2*b.round, 1024)
 	}
 	b.begin(round)
