@@ -72,8 +72,9 @@ func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error 
 		return frame.Errorf(frame.PreconditionFailed, "%v", err)
 	}
 	if id := route.Message.DedupID; id != "" {
-		var settling bool
-		if route.RetryOf, settling = c.settler.jobs.find(id); settling {
+		var settling []*job
+		route.RetryOf, settling = c.settler.jobs.find(id)
+		if slices.ContainsFunc(settling, func(j *job) bool { return c.mayAbsorb(j, route) }) {
 			if err := c.Flush(c.link.Context); err != nil {
 				return err
 			}

@@ -40,12 +40,13 @@ func (c *Channel) Close(ctx context.Context, ending Ending) {
 //
 // Many libraries close in order when a handler raises an exception, so a client's close may be a crash. It counts
 // only if the consumer has finished no job. A poison message returns to the front of its queue, and so becomes the
-// first job of a restarted worker. A get with a close is how programs peek.
+// first job of a restarted worker. A get with a close is how programs peek. Celery catches the exceptions of its
+// tasks, so its close is a deploy, and its oldest task may only have waited for a countdown.
 func (e Ending) actionForOldest(c *consumer) action {
 	switch {
 	case e == ConnectionLost:
 		return crash
-	case e == ClosedByClient && c != nil && !c.finishedJob:
+	case e == ClosedByClient && c != nil && !c.finishedJob && !c.beganWithTask:
 		return abandoned
 	}
 	return giveBack

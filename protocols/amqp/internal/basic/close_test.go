@@ -85,6 +85,15 @@ func TestACloseCountsAFailureOnlyForTheFirstJobOfAConsumer(t *testing.T) {
 			p.eventually("both are back", func() bool { return p.info().Ready == 2 })
 			require.Equal(t, []int{0, 0}, p.failures())
 		},
+		"a deploy of Celery blames no task": func(t *testing.T, p *program) {
+			for _, kind := range []string{"classic", "quorum"} {
+				q := p.withQueue("."+kind, amqp.Table{"x-queue-type": kind})
+				q.publish(amqp.Publishing{Headers: amqp.Table{"task": "work", "lang": "py"}, Body: []byte("a")})
+				q.expect(q.consume(q.queue, "", false), "a")
+				q.must(q.Close())
+				require.Equal(t, []int{0}, q.failures())
+			}
+		},
 		"100 peeks": func(t *testing.T, p *program) {
 			p.send("a")
 			for range 100 {

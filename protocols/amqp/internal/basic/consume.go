@@ -46,13 +46,17 @@ type consumer struct {
 	cancelled   bool   // by the client
 	countedTag  uint64 // the reject that has counted as a failure at the cancel, or 0
 
+	uniqueness uniqueness // of its queue; only the channel's calls use it
+
 	// The mutex of the deliverer guards the rest.
-	state       consumerState
-	getsTasks   bool // see isCeleryTask
-	heldBack    []*client.Delivery
-	bodies      bodies
-	shedPlanned bool
-	hasTurn     bool // it is among the deliverer's turns
+	state         consumerState
+	getsTasks     bool // see isCeleryTask
+	began         bool // it has been sent a message
+	beganWithTask bool // of Celery; it does not change afterwards
+	heldBack      []*client.Delivery
+	bodies        bodies
+	shedPlanned   bool
+	hasTurn       bool // it is among the deliverer's turns
 }
 
 type consumerState uint8
@@ -133,14 +137,14 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	return nil
 }
 
-// isCeleryTask reports whether a message is a task in a classic queue. Only their consumers share a prefetch
+// isCeleryTask reports whether a message is a task of Celery. Only their consumers share a prefetch
 // without the flag global. Other programs, such as Nameko, may wait for a reply while their requests use the
-// whole prefetch. Consumers of quorum queues never share a prefetch in RabbitMQ.
+// whole prefetch.
 func (c *consumer) isCeleryTask(m *client.Delivery) bool {
 	headers := table.HeadersOf(c.from.contentOf(&m.Message, m.Attempt, m.Failures).Properties)
 	_, task := headers.Get("task")
 	_, lang := headers.Get("lang")
-	return task && lang && !c.from.quorum
+	return task && lang
 }
 
 // sourceOf checks a basic.consume and returns its queue. For direct replies it creates one.

@@ -110,7 +110,7 @@ func (d *deliverer) sharesPrefetch(c *consumer) bool {
 // offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
 func (d *deliverer) offer(c *consumer) {
 	if !d.global && d.prefetch > 0 && !c.getsTasks && len(c.heldBack) > 0 {
-		c.getsTasks = c.isCeleryTask(c.heldBack[0])
+		c.getsTasks = !c.from.quorum && c.isCeleryTask(c.heldBack[0]) // RabbitMQ shares none with quorum queues
 	}
 	switch {
 	case len(c.heldBack) == 0:
@@ -192,7 +192,10 @@ func (d *deliverer) send(c *consumer, n int) {
 
 func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
 	m := u.delivery
-	u.job = d.settler.jobs.add(u.from.native, m.ID, m.DedupID)
+	if c := u.consumer; !c.began {
+		c.began, c.beganWithTask = true, c.isCeleryTask(m)
+	}
+	u.job = d.settler.jobs.add(u, m.ID, m.DedupID)
 	content := u.consumer.from.contentOf(&m.Message, m.Attempt, m.Failures)
 	d.method = frame.BasicDeliver{
 		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.Exchange, RoutingKey: content.Key,
@@ -207,7 +210,7 @@ func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, from 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	u := unacked{tag: d.lastTag + 1, from: from, handle: t.Handle, bytes: len(t.Body)}
-	u.job = d.settler.jobs.add(from.native, t.ID, t.DedupID)
+	u.job = d.settler.jobs.add(&u, t.ID, t.DedupID)
 	answer.DeliveryTag = u.tag
 	var written func()
 	if noAck {

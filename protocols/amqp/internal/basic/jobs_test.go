@@ -3,6 +3,8 @@ package basic_test
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,6 +107,41 @@ func TestDeduplicationBesideARunningJob(t *testing.T) {
 			p.ready()
 			require.Zero(t, p.info().Duplicates)
 			require.EqualValues(t, 1, other.info().Duplicates)
+		},
+		"a pipeline does not wait for each ack": func(t *testing.T, p *program) {
+			const jobs = 100
+			for exchange, from := range map[string]*program{"": p.withJobs(0), "amq.direct": p} {
+				to := p.withQueue("-next"+exchange, nil)
+				p.must(p.QueueBind(to.queue, to.queue, "amq.direct", false, nil))
+				for id := range jobs {
+					from.publish(jobOf(id, "a"))
+				}
+				from.expect(from.consume(from.queue, "", false), strings.Repeat("a", jobs))
+				for id := range jobs {
+					p.must(from.Ack(uint64(id+1), false))
+					p.must(from.Publish(exchange, to.queue, false, false, jobOf(id, "b")))
+				}
+				from.ready()
+				taken, err := p.node.Conn.Take(t.Context(), to.queue, client.TakeOptions{Max: jobs})
+				p.must(err)
+				require.Len(t, taken, jobs)
+				entries := slices.CompactFunc(taken, func(a, b client.Taken) bool { return a.ID.Index == b.ID.Index })
+				require.Less(t, len(entries), jobs, "publishes share log entries")
+			}
+		},
+		"a queue becomes unique under its consumer": func(t *testing.T, p *program) {
+			in := p.consume(p.queue, "", false)
+			unique := client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{Unique: true}}}
+			for range 2 {
+				for range 20 {
+					p.publish(jobOf(0, "a"))
+					d := p.expect(in, "a")
+					p.must(p.Publish("amq.direct", "nowhere", false, false, amqp.Publishing{})) // delays the ack
+					p.must(d.Ack(false))
+				}
+				p.ready()
+				p.must(p.node.Conn.ChangeQueue(t.Context(), p.queue, unique))
+			}
 		},
 		"a window ignores the order of headers, and lets no copy pass": func(t *testing.T, p *program) {
 			p = p.withJobs(0)
