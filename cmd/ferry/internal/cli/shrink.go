@@ -43,6 +43,9 @@ func (a *app) clusterShrink() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, names []string) error {
 		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			p, err := a.awaitShrinkPlan(ctx, conn, names)
+			if err == nil && len(p.fragile) > 0 {
+				a.say("Warning: afterwards, the failure of one node can stop %s. To tolerate a failure, keep three replicas on running nodes.", strings.Join(p.fragile, ", "))
+			}
 			if err == nil && !*dryRun {
 				err = a.shrink(ctx, conn, names, p)
 			}
@@ -60,6 +63,7 @@ type shrinkPlan struct {
 	replicas map[string]int  // the lower numbers, by shard or family
 	servers  []leavingServer // in the order of their removal
 	drains   bool            // the cluster has a layout; without one, every node has all data
+	fragile  []string        // the cluster, or the changed shards, if they will tolerate no failure
 }
 
 type leavingServer struct {
@@ -120,7 +124,7 @@ var errNoNodeLeft = usagef("cluster shrink: no node would be left")
 
 // addMembers plans the shrink of a cluster without a layout.
 func (p *shrinkPlan) addMembers(members []client.MemberInfo, names []string) error {
-	var voters int
+	var voters, standbys int
 	var down []string
 	for _, m := range members {
 		running := m.Healthy && m.Build != ""
@@ -132,7 +136,12 @@ func (p *shrinkPlan) addMembers(members []client.MemberInfo, names []string) err
 			if !running {
 				down = append(down, m.Node)
 			}
+		case running: // it gets the vote of a leaving node
+			standbys++
 		}
+	}
+	if len(p.servers) > 0 && !toleratesFailure(voters+standbys, len(down)) {
+		p.fragile = []string{"the cluster"}
 	}
 	switch {
 	case len(p.servers) == 0 || voters-len(down) > voters/2:
@@ -207,8 +216,14 @@ func (p *shrinkPlan) addShard(s client.ShardInfo, rest []client.LayoutNode) erro
 		return fmt.Errorf("%w: shard %s needs %s, and only %d of the remaining nodes can have one now: first %s",
 			errUnsafeShrink, s.Name, api.Count(want, "replica"), running, strings.Join(advice, ", or "))
 	}
+	if !toleratesFailure(want, kept) {
+		p.fragile = append(p.fragile, "shard "+s.Name)
+	}
 	return nil
 }
+
+// toleratesFailure reports whether a majority of the voters runs after one more has failed.
+func toleratesFailure(voters, down int) bool { return voters-down-1 > voters/2 }
 
 // fittingReplicas returns the highest number of replicas that a shard can have on so many nodes.
 func fittingReplicas(nodes int) int {

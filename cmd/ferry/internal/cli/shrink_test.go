@@ -19,22 +19,23 @@ func TestShrinkIsPlannedOrRefusedBeforeAnyChange(t *testing.T) {
 	family.Family, leaderless.Leader = "web", ""
 	type shards = []client.ShardInfo
 	for name, c := range map[string]struct {
-		shards                shards
-		names, down, draining string
-		order, refusal        string
-		replicas              map[string]int
+		shards                  shards
+		names, down, draining   string
+		order, refusal, fragile string
+		replicas                map[string]int
 	}{
-		"stopped nodes first":       {names: "cdex", down: "e", order: "ecd"},
+		"stopped nodes first":       {names: "cdex", down: "e", order: "ecd", fragile: "the cluster"},
+		"three are left":            {names: "de", order: "de"},
 		"unknown names":             {names: "xy", down: "ab"},
-		"a minority is down":        {names: "de", down: "b", order: "de"},
+		"a minority is down":        {names: "de", down: "b", order: "de", fragile: "the cluster"},
 		"no majority":               {names: "de", down: "bc", refusal: "3 voters, and no running majority: first start b, c"},
 		"all nodes":                 {names: "abcde", refusal: "no node would be left"},
 		"all nodes with shards":     {shards: shards{everywhere}, names: "abcde", refusal: "no node would be left"},
 		"five to three":             {shards: shards{everywhere, family, shard("s", 3, "cde")}, names: "de", down: "e", order: "ed", replicas: map[string]int{"main": 3, "web": 3}},
 		"five to two":               {shards: shards{everywhere}, names: "cde", refusal: "only one copy.*ferry shard update main --replicas 1"},
-		"five to two with one copy": {shards: shards{shard("main", 1, "c"), shard("s", 1, "e")}, names: "cde", order: "cde"},
+		"five to two with one copy": {shards: shards{shard("main", 1, "c"), shard("s", 1, "e")}, names: "cde", order: "cde", fragile: "shard main, shard s"},
 		"no place for a replica":    {shards: shards{everywhere}, names: "de", down: "b", refusal: "shard main needs 3 replicas.*start b"},
-		"a stopped replica stays":   {shards: shards{shard("main", 3, "abe")}, names: "de", down: "b", order: "de"},
+		"a stopped replica stays":   {shards: shards{shard("main", 3, "abe")}, names: "de", down: "b", order: "de", fragile: "shard main"},
 		"a stopped node gets none":  {shards: shards{shard("main", 3, "ade")}, names: "de", down: "b", refusal: "start b"},
 		"another drain":             {shards: shards{everywhere}, names: "de", draining: "c", refusal: "ferry cluster drain c --undo"},
 		"a shard has no leader":     {shards: shards{everywhere, leaderless}, names: "e", down: "e", refusal: "shard one has no leader"},
@@ -59,6 +60,7 @@ func TestShrinkIsPlannedOrRefusedBeforeAnyChange(t *testing.T) {
 				order += s.Node
 			}
 			require.Equal(t, c.order, order)
+			require.Equal(t, c.fragile, strings.Join(p.fragile, ", "))
 			require.Len(t, p.replicas, len(c.replicas))
 			for shard, want := range c.replicas {
 				require.Equal(t, want, p.replicas[shard], shard)
