@@ -112,6 +112,7 @@ compose-test: build ## docker compose up in a fresh clone: publish, kill the lea
 
 container-test: image ## the image in place of RabbitMQ and ElasticMQ, with their clients (installed from Debian if missing)
 	FERRY_IMAGE='$(IMAGE)' scripts/container/test.sh
+	FERRY_IMAGE='$(IMAGE)' scripts/container/grow.sh
 
 test-chart: image ## lint and render the Helm chart, check all files for Kubernetes, and run the chart's containers in Docker
 	FERRY_IMAGE='$(IMAGE)' scripts/test-chart.sh

@@ -39,8 +39,13 @@ func (n *node) settingWarnings(rules *access.Rules, openToAll bool) (all []api.N
 		add(warningPassword, n.setup.ignored, n.setup.closingRemedy())
 	}
 	if len(rules.Extras().Passwords) > 0 && n.conf.RefusesRemotePasswords() {
-		add(warningRefused, "users have passwords, but this node has no TLS, and refuses them from other machines",
-			"start it with --secure, or on a private network with --passwords-without-tls (FERRY_PASSWORDS_WITHOUT_TLS=true)")
+		if n.conf.TLSCert != "" {
+			add(warningRefused, "users have passwords, but --tls accept refuses them from other machines that use no TLS yet",
+				"add --passwords-without-tls (FERRY_PASSWORDS_WITHOUT_TLS=true) until all clients use TLS, and then remove both flags")
+		} else {
+			add(warningRefused, "users have passwords, but this node has no TLS, and refuses them from other machines",
+				"start it with --secure, or on a private network with --passwords-without-tls (FERRY_PASSWORDS_WITHOUT_TLS=true)")
+		}
 	}
 	if n.conf.BootstrapExpect == 1 && len(n.cluster.Peers().Nodes()) > 1 { // even with --join, it waits for no other node
 		add(warningAlone, "this node has --bootstrap-expect 1, so if its data is lost, it founds a second cluster beside the other nodes",

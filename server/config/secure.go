@@ -77,10 +77,11 @@ func (c *Config) OffLoopback() bool {
 	return false
 }
 
-// RefusesRemotePasswords reports whether other machines can reach --amqp, and cannot log in there with a password.
+// RefusesRemotePasswords reports whether other machines can reach --amqp without TLS, and cannot
+// log in there with a password.
 func (c *Config) RefusesRemotePasswords() bool {
 	host, err := splitAddr(c.AMQP)
-	return err == nil && !loopback(host) && c.TLSCert == "" && !c.PasswordsWithoutTLS
+	return err == nil && !loopback(host) && (c.TLSCert == "" || c.TLS == TLSAccept) && !c.PasswordsWithoutTLS
 }
 
 // AcceptsAnyNode reports whether other machines can connect as nodes with neither a cluster key nor

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -36,13 +37,18 @@ func pathExists(parts ...string) bool {
 	return err == nil
 }
 
+// hasNodeData reports whether a node has used a directory. Its identity may be lost.
+func hasNodeData(dir string) bool {
+	return pathExists(dir, "identity.json") || pathExists(dir, "group-0")
+}
+
 // container is the command of a container that is given none. That was `server` up to 0.3.0, and a
 // container with the settings or the data of a server must not become an open `dev`.
 func (a *app) container() *cobra.Command {
 	return &cobra.Command{Use: "container", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
 		c := a.dev()
 		ofServer := []string{"FERRY_CONFIG", "FERRY_ADVERTISE", "FERRY_JOIN", "FERRY_BOOTSTRAP_EXPECT", "FERRY_SECURE", "FERRY_CLUSTER_KEY_FILE"}
-		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || pathExists(a.env(dataVariable, ""), "identity.json") {
+		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || hasNodeData(a.env(dataVariable, "")) {
 			c = a.server()
 		}
 		return c.RunE(cmd, nil)
@@ -50,16 +56,56 @@ func (a *app) container() *cobra.Command {
 }
 
 // containerData returns the data directory of `ferry dev` in a container.
-func (a *app) containerData() string {
-	if dir := a.env(dataVariable, ""); dir != imageData {
-		return dir
+func (a *app) containerData() string { return devDir(a.env(dataVariable, "")) }
+
+// devDir returns the directory that `ferry dev` uses in a container where `ferry server` is given data.
+func devDir(data string) string {
+	if filepath.Clean(data) != imageData {
+		return data
 	}
 	return keptDir(os.DirFS("/"))
 }
 
+// useDataOfDev lets a server go on with the node that `ferry dev` has left in the volume. The data is not
+// moved, so an interrupted start changes nothing.
+func (a *app) useDataOfDev(c *config.Config) error {
+	dir := devDir(c.Data)
+	data := filepath.Join(dir, "n1")
+	switch {
+	case !hasNodeData(data):
+		return nil
+	case hasNodeData(c.Data):
+		a.say("Warning: this node uses %s, and not the messages and users of the single container in %s. To use those, set %s=%[2]s and FERRY_NODE=n1.",
+			c.Data, data, dataVariable)
+		return nil
+	case pathExists(dir, "n2"):
+		return fmt.Errorf("%s has the data of several nodes: choose one, as with %s=%s and FERRY_NODE=n1, or mount another volume", dir, dataVariable, data)
+	case c.Node != "n1":
+		return fmt.Errorf("%s has the messages and users of the node n1, but this node is %q: name it n1, in FERRY_NODE and in any certificate, or mount another volume", data, c.Node)
+	}
+	c.Data = data
+	if c.SQSKeyPath() == "" && pathExists(dir, certs.SQSKeyFile) {
+		c.SQSKeyFile = filepath.Join(dir, certs.SQSKeyFile)
+	}
+	return nil
+}
+
+// checkDataOfServer keeps `ferry dev` from starting empty and open beside the data of a server.
+func (a *app) checkDataOfServer(dir string) error {
+	if !hasNodeData(dir) {
+		return nil
+	}
+	data := filepath.Join(dir, "n1")
+	if !hasNodeData(data) {
+		return usagef("%s has the messages and users of a server: run the container without the command dev, or mount another volume", dir)
+	}
+	a.say("Warning: this node uses %s, and not the messages and users of the server in %s. To use those, run the container without the command dev.", data, dir)
+	return nil
+}
+
 // nodeData returns the default of --data for the tools that read the directory of a node.
 func (a *app) nodeData() string {
-	if a.inContainer() && pathExists(a.containerData(), "n1") {
+	if a.inContainer() && pathExists(a.containerData(), "n1") && !hasNodeData(a.env(dataVariable, "")) {
 		return filepath.Join(a.containerData(), "n1")
 	}
 	return a.env(dataVariable, config.Default().Data)
@@ -68,7 +114,7 @@ func (a *app) nodeData() string {
 // localCredentials returns the file with which commands log in to the closed node of their
 // container, or "".
 func (a *app) localCredentials() string {
-	for _, dir := range []string{a.containerData(), a.env(dataVariable, "")} { // of dev, and of server
+	for _, dir := range []string{a.containerData(), a.nodeData()} { // of dev, and of server
 		if path := filepath.Join(dir, server.CredentialsFile); a.inContainer() && pathExists(path) {
 			return path
 		}

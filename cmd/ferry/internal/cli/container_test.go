@@ -65,6 +65,46 @@ func TestContainerOfAServerDoesNotBecomeDev(t *testing.T) {
 	require.Contains(t, ferry(t, imageEnv(t, "FERRY_USER", "shop", "FERRY_CLUSTER_KEY_FILE", "key"), "", "container").err, "--advertise")
 }
 
+// volumeWith returns the environment of a container whose volume has these files.
+func volumeWith(t *testing.T, files string, pairs ...string) map[string]string {
+	env, volume := imageEnv(t, pairs...), fstest.MapFS{}
+	for file := range strings.FieldsSeq(files) {
+		volume[file] = &fstest.MapFile{}
+	}
+	require.NoError(t, os.CopyFS(env[dataVariable], volume))
+	return env
+}
+
+func TestServerGoesOnWithTheDataOfASingleContainer(t *testing.T) {
+	for _, c := range []struct{ files, node, settings, says string }{
+		{"n1/identity.json sqs.key", "", `(?s)node: n1\n.*data: VOLUME/n1\n.*sqs-key-file: VOLUME/sqs.key`, "^$"},
+		{"n1/group-0/log", "n1", `data: VOLUME/n1\n`, "^$"},
+		{"", "n2", `data: VOLUME\n`, "^$"},
+		{"n1/identity.json identity.json", "a", `data: VOLUME\n`, "Warning.*FERRY_DATA=VOLUME/n1 "},
+		{"n1/identity.json", "n2", "^$", `VOLUME/n1 has .* but this node is n2`},
+		{"n1/identity.json n2/identity.json", "n1", "^$", "VOLUME has the data of several nodes"},
+	} {
+		env := volumeWith(t, c.files, "FERRY_NODE", c.node, "FERRY_LISTEN", "", "FERRY_GOSSIP", "", "FERRY_BOOTSTRAP_EXPECT", "1")
+		got, plain := ferry(t, env, "", "server", "--print-config"), strings.NewReplacer(env[dataVariable], "VOLUME", `"`, "")
+		require.Regexp(t, c.settings, plain.Replace(got.out), c)
+		require.Regexp(t, c.says, plain.Replace(got.err), c)
+	}
+}
+
+func TestDevDoesNotStartEmptyBesideTheDataOfAServer(t *testing.T) {
+	_, err := settingsOfDev(volumeWith(t, "identity.json"), devPort)
+	require.ErrorContains(t, err, "has the messages and users of a server")
+}
+
+func TestCommandsInAContainerUseTheDirectoryOfItsNode(t *testing.T) {
+	for files, want := range map[string]string{"n1/identity.json n1/local.cred": "n1", "n1/identity.json identity.json local.cred": ""} {
+		env := volumeWith(t, files)
+		a := &app{Streams: Streams{Env: func(name string) (string, bool) { return env[name], true }}}
+		require.Equal(t, filepath.Join(env[dataVariable], want), a.nodeData())
+		require.Equal(t, filepath.Join(a.nodeData(), "local.cred"), a.localCredentials())
+	}
+}
+
 func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
 	const old = "/var/lib/rabbitmq"
 	for _, c := range []struct{ mounts, existing, want string }{

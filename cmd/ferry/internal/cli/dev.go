@@ -130,6 +130,9 @@ func (a *app) devSettings(f *devFlags, given *pflag.FlagSet, dir string) ([]*con
 	if f.port == 0 {
 		return nil, usagef("--port: a container needs ports that are known; %s=false runs three nodes on free ones", containerVariable)
 	}
+	if err := a.checkDataOfServer(dir); err != nil {
+		return nil, err
+	}
 	c, err := a.containerSettings(f, given, dir)
 	if err != nil {
 		return nil, usageError{err}

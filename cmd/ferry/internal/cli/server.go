@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -44,11 +45,18 @@ func (a *app) serverSettings(flags *config.Flags) (*config.Config, error) {
 		return nil, err
 	}
 	c.Founding = a.founding(c.Definitions, false)
-	if !a.inContainer() || c.TLSCert != "" || (c.Founding.Login == "" && c.Founding.Definitions == "") {
+	if !a.inContainer() {
 		return c, nil
 	}
-	// No client of a container is on loopback, so the password would otherwise work for none.
 	defaults := config.Default()
-	defaults.Founding, defaults.PasswordsWithoutTLS = c.Founding, true
-	return config.LoadOver(defaults, flags, a.Env)
+	defaults.Founding = c.Founding
+	// No client of a container is on loopback, so the password would otherwise work for none.
+	defaults.PasswordsWithoutTLS = c.TLSCert == "" && (c.Founding.Login != "" || c.Founding.Definitions != "")
+	if c.Secure == "" && !hasNodeData(c.Data) && hasNodeData(filepath.Join(devDir(c.Data), "n1")) {
+		defaults.Node = "n1"
+	}
+	if c, err = config.LoadOver(defaults, flags, a.Env); err != nil {
+		return nil, err
+	}
+	return c, a.useDataOfDev(c)
 }
