@@ -83,6 +83,23 @@ func TestNodeAtANewAddressIsBackSoon(t *testing.T) {
 	}
 }
 
+func TestSingleNodeThatMovedGivesNewMembersItsAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newNodeSim(t, func(name string, o *NodeOptions) { o.Expect = map[string]int{"a": 1}[name] })
+		defer s.close()
+		a := s.formed("a")
+		s.stop(a)
+		a.at = "elsewhere"
+		s.start(a)
+		b := s.add("b")
+		eventually(t, "b has the new address of a", func() bool {
+			return b.Ready() && slices.ContainsFunc(b.Group(0).servers(), func(x raft.Server) bool {
+				return x.Address == raftio.Addr(a.ServerID(), "elsewhere:7700")
+			})
+		})
+	})
+}
+
 // The links of a machine that vanished look alive for a moment.
 func TestNodeMovesBeforeItsLinksEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -209,6 +209,9 @@ func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinRepl
 	case l.Exists() && (plan == nil || !plan.Plans(q.Node) || l.Node(q.Node).Folder != dirOf(q.ServerID)):
 		return JoinReply{}, transport.Errorf(api.CodeBusy, "revision %d of the layout plans no replica of group %d for server %s", l.Revision, q.Group, q.ServerID)
 	}
+	if err := r.updateOwnAddress(); err != nil {
+		return JoinReply{}, err
+	}
 	n.log.Info("server joins as non-voter", "group", q.Group, "server", q.ServerID, "addr", q.PeerAddr)
 	id := raftID(q.ServerID)
 	// The server gets no entries until its addition is committed. Otherwise it would have state, and the next
@@ -250,6 +253,17 @@ func (g *Group) roleOf(serverID string) int {
 		}
 	}
 	return notMember
+}
+
+// updateOwnAddress puts the leader's address into the configuration. A node that was alone at its start had no
+// other leader to ask for that.
+func (r *replica) updateOwnAddress() error {
+	for _, s := range r.servers() {
+		if string(s.ID) == r.ServerID() {
+			return r.changeAddress(s, raftio.Addr(r.ServerID(), r.node.opts.PeerAddr))
+		}
+	}
+	return nil
 }
 
 // changeAddress changes the address of a member in raft's configuration.
