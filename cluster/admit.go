@@ -112,7 +112,8 @@ func (n *Node) onRefused(err error) {
 	switch {
 	case n.Err() != nil: // the node has failed already
 	case errors.Is(err, api.CodeFenced):
-		n.removed()
+		// Without a link, this node cannot ask whether the leader has its entries (history.go).
+		n.fail(fmt.Errorf("%w: %w", errRemovedUnchecked, err))
 	case errors.Is(err, api.CodeConflict):
 		n.fail(fmt.Errorf("%w: %w", ErrNameInUse, err))
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -30,6 +31,9 @@ type agent struct {
 
 // linksWait is how long after its start a node waits for links and leaders before it recovers main.
 const linksWait = 5 * time.Second
+
+// removalWait is how long a removed node waits for the leaders of its shards.
+const removalWait = 10 * time.Second
 
 const waitsForNodes = "the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too"
 
@@ -64,8 +68,7 @@ func (a *agent) follow(ctx context.Context, l *layout.Layout) error {
 	own, listed := n.enlistment(), l.Node(n.opts.Name)
 	switch {
 	case l.Banned(own.Folder):
-		n.removed()
-		return nil
+		return a.stopRemoved(ctx, l)
 	case n.id.get().RecoverMain:
 		return a.recoverMain(ctx)
 	case a.foundingWasInterrupted(&l.Shards[0]):
@@ -82,6 +85,35 @@ func (a *agent) follow(ctx context.Context, l *layout.Layout) error {
 	if listed.Addr != own.Addr || listed.Zone != own.Zone {
 		a.enlist(ctx, own)
 	}
+	return nil
+}
+
+// stopRemoved stops a node whose directory the layout has banned. The ban may come from an outdated majority,
+// so the directory is marked only if the leaders have all that its replicas have applied (history.go).
+func (a *agent) stopRemoved(ctx context.Context, l *layout.Layout) error {
+	n := a.node
+	asking, cancel := context.WithTimeout(ctx, removalWait)
+	defer cancel()
+	listed := l.Node(n.opts.Name)
+	givenUp := listed != nil && listed.Folder == n.ServerID() // by a recovery of main
+	for _, r := range n.replicas.all() {
+		// A deleted shard needs no check. After a recovery, `ferry doctor --removed` refuses by itself.
+		if s := l.Shard(r.ID()); givenUp || l.Deleted(r.ID()) || (s != nil && (r.generation < s.Generation || s.Recovery != 0)) {
+			continue
+		}
+		for !r.hasEnded() && !r.leaderHasEntries(asking) {
+			switch {
+			case ctx.Err() != nil, n.Err() != nil:
+				return nil
+			case !chans.Pause(asking, historyRetry):
+				return errRemovedUnchecked
+			}
+		}
+		if r.fsm.history.lacked.Load() { // the replica stops the node with the reason
+			return nil
+		}
+	}
+	n.removed()
 	return nil
 }
 

@@ -12,8 +12,8 @@ var (
 	ErrClosed = errors.New("cluster: closed")
 
 	// ErrRemoved means that the node's server was removed from the cluster, by a
-	// command or because the node has a new server. Its data directory is marked and
-	// cannot be used again.
+	// command or because the node has a new server. Once the leaders have confirmed that they
+	// have its entries, its data directory is marked and cannot be used again.
 	ErrRemoved = errors.New("cluster: this node was removed from the cluster")
 
 	// ErrNameInUse means that another running server has the name of this node, or runs

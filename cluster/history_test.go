@@ -139,6 +139,90 @@ func TestNodeKeepsItsDataFromAnOutdatedMajority(t *testing.T) {
 	}
 }
 
+// outdateMajority runs a and b on old copies. It returns c, which is stopped, and alone has the queue billing.new.
+func (s *nodeSim) outdateMajority() *host {
+	intact := s.hosts["c"]
+	time.Sleep(5 * time.Second)
+	s.crash(s.others(nil)...)
+	a, b := copyDir(s.t, s.hosts["a"]), copyDir(s.t, s.hosts["b"])
+	s.startAll(s.hostsOf(threeNodes...)...)
+	s.mustCreate("billing.new")
+	time.Sleep(2 * time.Second)
+	s.crash(s.others(nil)...)
+
+	s.hosts["a"], s.hosts["b"] = a, b
+	s.startAll(a, b)
+	s.mustCreate("billing.other")
+	time.Sleep(5 * time.Second)
+	return intact
+}
+
+// A start script empties a directory that is marked as removed.
+func TestOutdatedMajorityCannotMarkTheOnlyCopyAsRemoved(t *testing.T) {
+	for _, replaced := range []bool{false, true} {
+		t.Run(fmt.Sprint("replaced=", replaced), func(t *testing.T) {
+			inBothForms(t, func(t *testing.T, s *nodeSim) {
+				intact := s.outdateMajority()
+				s.removeNode("c")
+				if replaced {
+					eventually(t, "its successor is ready", s.add("c").Ready)
+					time.Sleep(5 * time.Second)
+					intact.at = "old"
+				}
+				s.hosts["old c"] = intact
+				s.start(intact)
+				s.await(time.Minute, "the node stops", func() bool { return intact.Err() != nil })
+				err := intact.Err()
+				s.stop(intact)
+				require.False(t, intact.meta.id.Removed, err)
+				require.True(t, intact.meta.id.Replica(s.layout().Owner("billing.new")).usable())
+				if !replaced {
+					require.ErrorIs(t, err, ErrOutdatedMajority)
+				}
+			})
+		})
+	}
+}
+
+func TestOutdatedMajorityCannotMoveTheOnlyCopyAway(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+		s.settle()
+		group, intact := s.layout().Owner("billing.new"), s.outdateMajority()
+		s.add("d")
+		time.Sleep(10 * time.Second)
+		require.NoError(t, s.drain("c"))
+		s.await(5*time.Minute, "the shard has moved", func() bool { return !s.layout().Shard(group).Lists("c") })
+		s.start(intact)
+		s.await(time.Minute, "the node stops", func() bool { return intact.Err() != nil })
+		require.ErrorIs(t, intact.Err(), ErrOutdatedMajority)
+		require.True(t, intact.id.get().Replica(group).usable())
+	})
+}
+
+func TestRemovalIsMarkedOnlyWhenTheLeadersAnswer(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+		s.settle()
+		b, c := s.hosts["b"], s.hosts["c"]
+		s.stop(c)
+		s.removeNode("c")
+		time.Sleep(2 * departedAfter)
+		marked := func() bool {
+			time.Sleep(5 * time.Second)
+			s.start(c)
+			defer s.stop(c)
+			s.await(time.Minute, "the node stops", func() bool { return c.Err() != nil })
+			require.ErrorIs(t, c.Err(), ErrRemoved)
+			return c.id.get().Removed
+		}
+		s.stop(b)
+		require.False(t, marked())
+		s.start(b)
+		require.True(t, marked())
+	})
+}
+
 func TestUnconfirmedEntriesAndOneOutdatedFolderStopNoNode(t *testing.T) {
 	inBothForms(t, func(t *testing.T, s *nodeSim) {
 		group := s.layout().Owner("billing.old")

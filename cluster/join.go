@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -156,7 +157,11 @@ func (j *joiner) targets() []string {
 	return out
 }
 
-// removed marks the data directory as removed and stops the node.
+// errRemovedUnchecked stops a removed node without a mark in its data directory, so the next start asks again.
+var errRemovedUnchecked = fmt.Errorf("%w, but no leader has confirmed that it has this node's data "+
+	"(keep the directory if the other nodes were started from old copies)", ErrRemoved)
+
+// removed marks the data directory as removed and stops the node. A start script may empty a marked directory.
 func (n *Node) removed() {
 	err := error(ErrRemoved)
 	if saved := n.id.markRemoved(); saved != nil {

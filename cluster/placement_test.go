@@ -35,6 +35,7 @@ func (s *nodeSim) removeNode(name string) {
 	if h.Node != nil {
 		<-h.Done()
 		require.ErrorIs(s.t, h.Err(), ErrRemoved)
+		require.True(s.t, h.id.get().Removed, h.Err())
 		s.stop(h)
 	}
 	delete(s.hosts, name)

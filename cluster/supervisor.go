@@ -218,7 +218,9 @@ func (sup *supervisor) endIfUnwanted(r *replica, l *layout.Layout) error {
 	case r.generation < s.Generation, s.Recovery != 0 && !s.IsFounding():
 		return r.retire()
 	case !s.Lists(sup.node.opts.Name):
-		return r.leave("its shard has moved to other nodes")
+		if r.leaderHasEntries(r.ctx) { // otherwise the replica stays until a leader answers
+			return r.leave("its shard has moved to other nodes")
+		}
 	case r.isOutgrown(): // the shard has grown too large while it was copied to this node
 		return r.leave("the node has no room to complete its copy")
 	}
