@@ -7,8 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -155,6 +157,105 @@ func TestRebootCountsOnceThroughFurtherRestarts(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 	})
+}
+
+func TestCorrectedDateIsNoGap(t *testing.T) {
+	const back, ahead = -48 * time.Hour, 365 * 24 * time.Hour
+	type boot struct{ wrong, counted time.Duration } // after an hour without power
+	for name, boots := range map[string][]boot{
+		"two days back":      {{back, 0}, {0, 0}, {0, time.Hour}},
+		"corrected in steps": {{back, 0}, {back, 0}, {back / 2, 0}, {0, 0}, {0, time.Hour}},
+		"a year ahead":       {{ahead, 0}, {0, 0}, {0, time.Hour}, {back, 0}, {0, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, nodes := range [][]string{{"a"}, threeNodes} {
+				synctest.Test(t, func(t *testing.T) {
+					s := newRebootSim(t, nodes...)
+					defer s.close()
+					for i, b := range boots {
+						before := s.clock()
+						time.Sleep(2 * time.Second)
+						for _, h := range s.hosts { // so that the log does not show the earlier date
+							require.NoError(t, h.Group(mainGroup).Snapshot())
+						}
+						s.powerOff(time.Hour, nodes...)
+						s.wrong = func(string) time.Duration { return b.wrong }
+						s.startAll(s.hostsOf(nodes...)...)
+						require.InDelta(t, b.counted.Milliseconds(), s.clock().SteadyMillis-before.SteadyMillis, 10_000, "boot %d", i)
+					}
+				})
+			}
+		})
+	}
+}
+
+// watchedSnapshots calls stored when a snapshot has become visible.
+type watchedSnapshots struct {
+	raft.SnapshotStore
+	stored func()
+}
+
+func (w watchedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := w.SnapshotStore.Create(v, index, term, c, at, t)
+	return watchedSink{sink, w.stored}, err
+}
+
+type watchedSink struct {
+	raft.SnapshotSink
+	stored func()
+}
+
+func (w watchedSink) Close() error {
+	defer w.stored()
+	return w.SnapshotSink.Close()
+}
+
+// Each node stops at the moment when it has stored the backup.
+func TestFrozenRestoreOutlastsACrash(t *testing.T) {
+	for name, rebooted := range map[string][]string{"a power cut": threeNodes, "a kill": nil} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				old := newRebootSim(t, "a")
+				before := old.clock()
+				data, err := readBackup(old.leader().Node, 1)
+				require.NoError(t, err)
+				old.close()
+				time.Sleep(time.Hour)
+
+				s := &rebootSim{booted: map[string]time.Time{"a": time.Now(), "b": time.Now(), "c": time.Now()}}
+				logs := map[string]chan *raft.InmemStore{}
+				s.nodeSim = newNodeSim(t, func(name string, o *NodeOptions) {
+					booted, open, h, atCrash := s.booted[name], o.OpenStores, s.hosts[name], make(chan *raft.InmemStore, 10)
+					logs[name] = atCrash
+					o.Uptime = Uptime{Boot: booted.String(), Now: func() time.Duration { return time.Since(booted) }}
+					o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+						stores, err := open(q, fatal)
+						stores.Snapshots = watchedSnapshots{stores.Snapshots, func() {
+							log, _ := copyStores(t, h.mainStores())
+							saved, err := clock.Load(h.log)
+							require.NoError(t, err)
+							require.NoError(t, saved.Save(log))
+							atCrash <- log
+						}}
+						return stores, err
+					}
+				})
+				defer s.close()
+				s.formed(threeNodes...)
+				time.Sleep(time.Minute) // the steady clock of the empty cluster passes that of the backup
+				s.clock()
+				require.NoError(t, restoreBackup(s.leader().Node, 2, data))
+				time.Sleep(2 * time.Second)
+				s.powerOff(time.Second, rebooted...)
+				for name, h := range s.hosts {
+					require.Len(t, logs[name], 1)
+					h.log = <-logs[name]
+				}
+				s.startAll(s.hostsOf(threeNodes...)...)
+				require.InDelta(t, before.SteadyMillis, s.clock().SteadyMillis, 10_000)
+			})
+		})
+	}
 }
 
 func TestAgeOfACopyIsNoGap(t *testing.T) {

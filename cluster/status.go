@@ -62,7 +62,7 @@ type StatsReply struct {
 	Unfit      string // why the cluster must not rely on the replica (unfit.go), or ""
 	NeedsEntry bool   // it cannot take a snapshot that is due before it has applied another entry
 
-	WallMs, SteadyMs int64 // its wall clock and steady clock, see clock.Reading
+	WallMs, SteadyMs, OriginMs int64 // its clocks, see clock.Reading
 }
 
 func (n *Node) onStats(_ context.Context, _ string, q StatsRequest) (StatsReply, error) {
@@ -108,6 +108,6 @@ func (g *Group) stats() (s StatsReply, failure error) {
 	// Storing an entry sets the steady clock. The clocks are read last, so that they are at least as new as
 	// LastIndex.
 	now := g.clocks.Read(time.Now())
-	s.WallMs, s.SteadyMs = now.WallMillis, now.SteadyMillis
+	s.WallMs, s.SteadyMs, s.OriginMs = now.WallMillis, now.SteadyMillis, now.OriginMillis
 	return s, failure
 }

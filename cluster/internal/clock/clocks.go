@@ -15,6 +15,9 @@ import (
 type Clocks struct {
 	newTerm chan struct{} // capacity 1: wakes KeepSaved when the steady clock belongs to another term
 
+	saving chans.Mutex // guards stored; held while the steady clock is saved
+	stored Saved       // as in the stable store
+
 	mu     sync.Mutex
 	lease  leaseClock
 	steady steadyClock
@@ -27,7 +30,7 @@ func New(skew func() time.Duration, u Uptime) *Clocks {
 	if u.Now == nil {
 		u = processUptime()
 	}
-	c := &Clocks{wall: newWallClock(), steady: newSteadyClock(u), newTerm: make(chan struct{}, 1)}
+	c := &Clocks{wall: newWallClock(), steady: newSteadyClock(u), newTerm: make(chan struct{}, 1), saving: chans.NewMutex()}
 	if skew != nil {
 		c.wall.skew = skew
 	}

@@ -18,10 +18,12 @@ import (
 //  2. Otherwise the wall clock gives the gap, if the clocks of a majority agree. Some gaps are only logged
 //     and not counted. A gap that is negative or above gapMax means a wrong date. A gap after a recovery
 //     or a restore is the age of the copied data, and the operator decides whether that counts.
+//     If the date was set back before the last entry, the gap may be only the correction of that date.
 //  3. The gap is counted before the leader stamps its first entry, or never. If the clock jumped
 //     later, the messages that were published meanwhile would be ready early, or expire early.
 const (
 	gapMax      = 7 * 24 * time.Hour
+	gapBackMax  = time.Minute            // a date that was set back by less only shortens the gap
 	gapWait     = 10 * time.Second       // for a majority's wall clocks to agree
 	gapAskWait  = 500 * time.Millisecond // for the voters' answers
 	gapAskEvery = 50 * time.Millisecond
@@ -31,6 +33,7 @@ const (
 type Reading struct {
 	WallMillis   int64
 	SteadyMillis int64 // 0 unless the replica has kept its steady clock
+	OriginMillis int64 // see Saved.Origin
 
 	// Behind is set if the replica lacks entries of the leader. Its steady clock may then be that
 	// of an earlier leader.
@@ -41,11 +44,31 @@ type Reading struct {
 func (c *Clocks) Read(now time.Time) Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := Reading{WallMillis: c.ownWall(now)}
+	r := Reading{WallMillis: c.ownWall(now), OriginMillis: c.steady.origin}
 	if c.steady.kept {
 		r.SteadyMillis = c.steady.millis()
 	}
 	return r
+}
+
+// NoteDate is called with the clocks of the state when they have changed, so that CountGap can tell whether
+// the date was set back.
+func (c *Clocks) NoteDate(at command.Clock) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if at.SteadyMillis != 0 && setBack(at, c.steady.origin) == 0 {
+		c.steady.origin = at.WallMillis - at.SteadyMillis
+	}
+}
+
+// setBack returns by how much the date of at was set back since the steady clock had this origin. It returns 0
+// for more than gapMax, because the correction of such a date never counts as a gap.
+func setBack(at command.Clock, originMillis int64) time.Duration {
+	back := originMillis + at.SteadyMillis - at.WallMillis
+	if originMillis == 0 || back < 0 || back > gapMax.Milliseconds() {
+		return 0
+	}
+	return millisToTime(back)
 }
 
 // GapOptions configures CountGap. All fields are required.
@@ -85,7 +108,7 @@ func (c *Clocks) CountGap(ctx context.Context, last command.Clock, o GapOptions)
 		// A voter that has kept its clock but still lacks entries will soon know the gap exactly, so it is waited
 		// for.
 		case agreed && (!catchesUp || late):
-			return countByWall(last, wall, o), true
+			return countByWall(last, wall, readings, o), true
 		case late:
 			o.Logger.Warn(gapNotCounted+"the wall clocks of no majority agree", "gap", millisToTime(c.ownWall(time.Now())-last.WallMillis))
 			return last, true
@@ -129,20 +152,26 @@ func agreedWall(readings []Reading, voters int) (wallMillis int64, ok bool) {
 }
 
 // countByWall returns last with the time until wallMillis added, unless the date is wrong.
-func countByWall(last command.Clock, wallMillis int64, o GapOptions) command.Clock {
+func countByWall(last command.Clock, wallMillis int64, readings []Reading, o GapOptions) command.Clock {
 	gap := millisToTime(wallMillis - last.WallMillis)
+	var back time.Duration
+	for _, r := range readings { // a replica that has got its state as a snapshot knows no earlier date
+		back = max(back, setBack(last, r.OriginMillis))
+	}
 	switch {
 	case gap < -wallMaxSkew:
 		o.Logger.Warn(gapNotCounted+"the wall clock is before the last entry; check the date", "gap", gap)
 	case gap > gapMax:
 		o.Logger.Warn(gapNotCounted+"it is more than seven days; check the date", "gap", gap)
+	case back > gapBackMax:
+		o.Logger.Warn(gapNotCounted+"the date was set back before the last entry", "gap", gap, "set_back", back)
 	default:
 		// The last leader may have been another node, whose wall clock was slow by up to wallMaxSkew. The gap
 		// must never be too long, or messages would be ready early, or expire early.
 		if o.Voters > 1 {
 			gap -= wallMaxSkew
 		}
-		gap = max(gap, 0)
+		gap = max(gap-back, 0)
 		o.Logger.Info("delays and times to live count the time in which the cluster was off, by the wall clock", "gap", gap)
 		last.WallMillis += gap.Milliseconds()
 		last.SteadyMillis += gap.Milliseconds()

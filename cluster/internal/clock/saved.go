@@ -32,23 +32,30 @@ type Saved struct {
 	// clock (gap.go). It does not while the state's wall clock equals Copied: that time is then the age of the
 	// copied data, and the operator decides whether it counts.
 	Copied int64 `json:"copied_ms,omitempty"`
+
+	// Origin is the highest value that the state's wall clock minus its steady clock has had, or 0. The steady
+	// clock never gains time, so a lower value means that the date was set back. It also outlasts a reboot.
+	Origin int64 `json:"origin_ms,omitempty"`
 }
 
-// saved returns the clock to save, and whether it must be saved: not if it is unknown, or
-// has hardly changed since last was saved.
+// saved returns the clock to save, and whether it must be saved: not if it has hardly changed since last
+// was saved.
 func (c *steadyClock) saved(last Saved) (Saved, bool) {
-	x := Saved{Boot: c.uptime.Boot, Term: c.term, Ahead: c.ahead, Copied: c.copied}
+	x := Saved{Boot: c.uptime.Boot, Term: c.term, Ahead: c.ahead, Copied: c.copied, Origin: c.origin}
 	// The offset is of use only with an uptime that outlasts the process, which has a Boot. And a running leader
 	// must have set it (kept): an offset from old entries of the log lacks the time since they were written.
-	known := x.Boot != "" && x.Ahead != unknownTime && c.kept
-	return x, known && (x.Boot != last.Boot || x.Term != last.Term || (x.Ahead-last.Ahead).Abs() >= steadySaveStep)
+	if x.Boot == "" || x.Ahead == unknownTime || !c.kept {
+		x.Boot, x.Term, x.Ahead = last.Boot, last.Term, last.Ahead
+	}
+	moved := (x.Ahead-last.Ahead).Abs() >= steadySaveStep || abs(x.Origin-last.Origin) > wallMaxSkew.Milliseconds()
+	return x, moved || x.Boot != last.Boot || x.Term != last.Term
 }
 
 // restore continues the clock that an earlier process saved. It ignores the saved clock if
 // the machine has been restarted since, because the uptime has then begun again. It also ignores it if the
 // state begins with a snapshot of a later term, because each new leader's clock replaces the earlier ones.
 func (c *steadyClock) restore(x Saved, snapshotTerm uint64) {
-	c.copied = x.Copied
+	c.copied, c.origin = x.Copied, x.Origin
 	if x.Boot == "" || x.Boot != c.uptime.Boot || x.Term < snapshotTerm {
 		return
 	}
@@ -82,16 +89,25 @@ func (x Saved) Save(stable raft.StableStore) error {
 }
 
 // Resume continues the steady clock of an earlier process. snapshotTerm is the term of the snapshot
-// from which the replica starts, or 0.
+// from which the replica starts, or 0. It is called before any save.
 func (c *Clocks) Resume(x Saved, snapshotTerm uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.stored = x
 	c.steady.restore(x, snapshotTerm)
 }
 
-// KeepSaved saves the steady clock whenever it has changed, until ctx ends. last is the clock that
-// the store has.
-func (c *Clocks) KeepSaved(ctx context.Context, stable raft.StableStore, last Saved, log *slog.Logger) {
+// ForgetSaved is like Forget, and also resets the saved clock. It must return before the snapshot is stored.
+// Otherwise a crash could leave a restored backup with the clock of the state that it has replaced.
+func (c *Clocks) ForgetSaved(stable raft.StableStore, stateWallMillis int64) error {
+	c.saving.Lock()
+	defer c.saving.Unlock()
+	c.Forget(stateWallMillis)
+	return c.store(stable, Saved{Copied: stateWallMillis})
+}
+
+// KeepSaved saves the steady clock whenever it has changed, until ctx ends.
+func (c *Clocks) KeepSaved(ctx context.Context, stable raft.StableStore, log *slog.Logger) {
 	every := time.NewTicker(steadySaveEvery)
 	defer every.Stop()
 	for open := true; open; { // saves once more after ctx has ended
@@ -101,16 +117,28 @@ func (c *Clocks) KeepSaved(ctx context.Context, stable raft.StableStore, last Sa
 		case <-every.C:
 		case <-c.newTerm: // a restart cannot use the clock of an earlier term
 		}
-		x, changed := c.saved(last)
-		if !changed {
-			continue
-		}
-		if err := x.Save(stable); err != nil {
+		if err := c.saveChanged(stable); err != nil {
 			log.Warn("the steady clock could not be saved: delays may be late after a restart", "error", err)
-			continue
 		}
-		last = x
 	}
+}
+
+func (c *Clocks) saveChanged(stable raft.StableStore) error {
+	c.saving.Lock()
+	defer c.saving.Unlock()
+	if x, changed := c.saved(c.stored); changed {
+		return c.store(stable, x)
+	}
+	return nil
+}
+
+// store saves x. The caller holds saving.
+func (c *Clocks) store(stable raft.StableStore, x Saved) error {
+	err := x.Save(stable)
+	if err == nil {
+		c.stored = x
+	}
+	return err
 }
 
 func (c *Clocks) saved(last Saved) (Saved, bool) {

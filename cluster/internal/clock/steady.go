@@ -39,6 +39,7 @@ type steadyClock struct {
 
 	kept   bool  // the clock was set by a running leader, and not only by old entries
 	copied int64 // the state's wall clock at its last recovery or restore, see Saved.Copied
+	origin int64 // see Saved.Origin
 }
 
 func newSteadyClock(u Uptime) steadyClock { return steadyClock{uptime: u, ahead: unknownTime} }
