@@ -255,9 +255,11 @@ func (c *Conn) checkRoutes(ctx context.Context, check func(*routes) error, names
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	c.router.reload(ctx)
+	fresh := c.router.reload(ctx)
 	err := check(c.router.current())
-	if e, ok := errors.AsType[*Error](err); ok && len(names) > 0 {
+	if e, ok := errors.AsType[*Error](err); ok && !fresh && c.ctx.Err() == nil {
+		return localError(api.CodeTimeout, e.Op, e.Resource, "the shards of the names could not be read", ctxError(ctx))
+	} else if ok && len(names) > 0 {
 		id, _ := c.Identity(ctx) // if this fails, Rights is nil, and err is returned
 		for _, name := range names {
 			if id.Rights != nil && !id.Rights.May(access.Any, name) {
@@ -352,16 +354,23 @@ func (c *Conn) checkEnds(ctx context.Context, op string, b *Binding) error {
 		exchanges = append(exchanges, b.Destination)
 	} else if _, missing := c.Queue(ctx, b.Destination); hasCode(missing, api.CodeNotFound) {
 		err = errorf(api.CodeNotFound, op, b.Source, "the destination %s is no queue", b.Destination)
+	} else if lookupFailed(missing) {
+		return about(missing, op, b.Source)
 	}
 	for _, name := range exchanges {
 		if _, missing := c.Exchange(ctx, name); hasCode(missing, api.CodeNotFound) {
 			e := errorf(api.CodeNotFound, op, b.Source, "%s is no exchange", name)
 			e.Cause = api.CauseNoExchange
 			return e
+		} else if lookupFailed(missing) {
+			return about(missing, op, b.Source)
 		}
 	}
 	return err
 }
+
+// lookupFailed reports whether a repeated lookup may find that a name is missing. ErrOtherShard would look final.
+func lookupFailed(err error) bool { return err != nil && !hasCode(err, api.CodeDenied) }
 
 // CheckSameShard returns an error that Is ErrOtherShard if two names belong to different shards. Neither
 // needs to exist.
@@ -398,7 +407,7 @@ func (c *Conn) checkSubscription(ctx context.Context, s *Subscription) error {
 	if !errors.Is(err, ErrOtherShard) {
 		return err
 	}
-	if _, missing := c.Topic(ctx, s.Topic); hasCode(missing, api.CodeNotFound) {
+	if _, missing := c.Topic(ctx, s.Topic); hasCode(missing, api.CodeNotFound) || lookupFailed(missing) {
 		return aboutOther(missing, "subscribe", s.Queue, "topic", s.Topic)
 	}
 	r := c.router.current()

@@ -260,3 +260,55 @@ func TestSpanIsNotRepeatedUntilTheDeadline(t *testing.T) {
 		}
 	})
 }
+
+func TestLookupThatTimesOutIsNoOtherShard(t *testing.T) {
+	for kind, call := range map[string]func(context.Context, *Conn) error{
+		transport.QueryExchange: func(ctx context.Context, c *Conn) error {
+			return c.Bind(ctx, Binding{Source: "x", Destination: "clicks"})
+		},
+		transport.QueryQueue: func(ctx context.Context, c *Conn) error {
+			return c.Bind(ctx, Binding{Source: "clicks", Destination: "x"})
+		},
+		transport.QueryTopic: func(ctx context.Context, c *Conn) error {
+			return c.Subscribe(ctx, Subscription{Topic: "x", Queue: invoices})
+		},
+		transport.QueryShards: func(ctx context.Context, c *Conn) error { return c.CheckSameShard(ctx, "x", "clicks") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := withBilling(t)
+			conn := s.connect()
+			defer conn.Close()
+			succeed(t, conn.CreateQueue(t.Context(), "clicks", inMemory))
+			s.setHook(func(fc *fakeConn, f transport.Frame) bool {
+				return (f.Op == transport.OpQuery && decoded[transport.Query](s, f.Payload).Kind == kind) || s.take(fc, f)
+			})
+			if err := call(t.Context(), conn); !errors.Is(err, ErrTimeout) || errors.Is(err, ErrOtherShard) {
+				t.Errorf("without an answer to %s: %v", kind, err)
+			}
+		})
+	}
+}
+
+func TestRedriveFailsIfItsShardListsNoHolders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := withBilling(t)
+		conn := s.connect()
+		defer conn.Close()
+		replies := map[string]transport.QueryReply{
+			transport.QueryQueue:    {Body: transport.Marshal(&api.QueueInfo{Name: invoices, Shard: "billing", DeadLetterTarget: "billing.failed"})},
+			transport.QueryQueues:   {Body: transport.Marshal(&transport.QueueList{}), Missing: []string{"billing"}},
+			transport.QueryIdentity: {Body: transport.Marshal(&transport.Identity{})},
+			transport.QueryBrowse:   {Body: transport.Marshal(&transport.BrowseReply{})},
+		}
+		s.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			if f.Op == transport.OpQuery {
+				if reply, ok := replies[decoded[transport.Query](s, f.Payload).Kind]; ok {
+					fc.send(transport.OpQueryReply, f.Stream, reply)
+					return true
+				}
+			}
+			return s.take(fc, f)
+		})
+		failWith(t, errorOf(conn.Redrive(t.Context(), RedriveOptions{From: invoices + ".dlq", Follow: true})), ErrTimeout, "shard billing")
+	})
+}

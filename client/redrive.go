@@ -224,7 +224,8 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 	}
 	// The target serves as a prefix of the names. With a dead-letter exchange it is "", and all queues are listed.
 	// MissingShards keeps the outage of another shard from failing the list.
-	for q, err := range r.c.Queues(ctx, source.DeadLetterTarget, MissingShards(new([]string))) {
+	var missing []string
+	for q, err := range r.c.Queues(ctx, source.DeadLetterTarget, MissingShards(&missing)) {
 		if err != nil {
 			return err
 		}
@@ -241,6 +242,9 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 		if err := r.addHolder(ctx, q.Name, f); err != nil && !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {
 			return err
 		}
+	}
+	if shard := api.ShardName(source.Shard); slices.Contains(missing, shard) {
+		return errorf(api.CodeTimeout, "", "", "shard %s did not list the queues with forwarded letters", shard)
 	}
 	return nil
 }

@@ -97,8 +97,9 @@ const (
 // router keeps the routes of a Conn up to date. A goroutine loads them when a node announces a new
 // revision or a shard refuses a name, one query at a time. Any node answers without a leader.
 type router struct {
-	conn   *Conn
-	routes atomic.Pointer[routes]
+	conn    *Conn
+	routes  atomic.Pointer[routes]
+	answers atomic.Uint64 // counts the loads that a node has answered
 
 	mu      sync.Mutex
 	cluster [16]byte      // the ID of the cluster, from the last handshake
@@ -186,12 +187,14 @@ func (r *router) request() <-chan struct{} {
 }
 
 // reload waits for a load that begins after the call, or until ctx ends. If the load fails, the
-// routes stay as they are.
-func (r *router) reload(ctx context.Context) {
+// routes stay as they are. It reports whether a node has answered.
+func (r *router) reload(ctx context.Context) bool {
+	before := r.answers.Load()
 	r.mu.Lock()
 	loaded := r.request()
 	r.mu.Unlock()
 	r.await(ctx, loaded)
+	return r.answers.Load() > before
 }
 
 // catchUp is like reload, but only if the routes are older than revision, or than one that a node
@@ -240,12 +243,15 @@ func (r *router) run() {
 		// The next load asks another node, unless this one brings the routes up to date.
 		avoid = source.nodeName()
 		err := r.load(source, cluster, wanted)
-		close(loaded)
 		// A load that succeeds may leave the routes behind: the node lags, or the layout has changed again.
 		pause := rpcRetry
 		// A node from before shards refuses the query as unsupported. A connection whose shard was deleted fails
 		// with the same code, but is misrouted.
 		isOlderNode := hasCode(err, api.CodeUnsupported) && !asError(err).misrouted()
+		if err == nil || isOlderNode {
+			r.answers.Add(1)
+		}
+		close(loaded)
 		switch {
 		case (err == nil || isOlderNode) && !r.lags():
 			avoid, pause = "", 0
