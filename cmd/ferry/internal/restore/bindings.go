@@ -18,6 +18,20 @@ type binder struct {
 	conn  *client.Conn
 	saved fsm.Exchanges
 	note  func(format string, args ...any)
+
+	incomplete resources // has the new exchanges until the binder turns to their bindings
+}
+
+// walkSources visits the exchanges that bind may create for a destination, and their sources if visit returns true.
+func (x binder) walkSources(destination string, isExchange bool, visit func(exchange string) bool) {
+	bindings, _ := x.saved.To(destination, isExchange, nil, math.MaxInt)
+	for _, b := range bindings {
+		for _, e := range x.withAlternates(b.Binding.Source) {
+			if visit(e.Name) {
+				x.walkSources(e.Name, true, visit)
+			}
+		}
+	}
 }
 
 // bindQueue gives a new queue the bindings that it has in the backup. If this cluster or user cannot have
@@ -41,10 +55,11 @@ func (x binder) bindQueue(ctx context.Context, queue string) error {
 	return nil
 }
 
-// bind adds a binding, and returns the exchanges that it had to create for that.
+// bind adds a binding, and returns the exchanges that it or an interrupted restore has created for that.
 func (x binder) bind(ctx context.Context, saved api.Binding) (created []string, err error) {
 	b := client.Binding{Source: saved.Source, Destination: saved.Destination, ToExchange: saved.ToExchange, Key: saved.Key, Arguments: saved.Arguments}
-	if err := x.conn.Bind(ctx, b); !errors.Is(err, client.ErrNoExchange) {
+	err = x.conn.Bind(ctx, b)
+	if resumes := err == nil && x.incomplete[resource{kindExchange, b.Source}]; !resumes && !errors.Is(err, client.ErrNoExchange) {
 		return nil, err
 	}
 	for _, e := range slices.Backward(x.withAlternates(b.Source)) {
@@ -52,7 +67,7 @@ func (x binder) bind(ctx context.Context, saved api.Binding) (created []string, 
 		if err != nil {
 			return created, err
 		}
-		if found == client.Created {
+		if x.incomplete.take(kindExchange, e.Name) || found == client.Created {
 			created = append(created, e.Name)
 		}
 	}

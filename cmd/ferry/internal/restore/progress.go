@@ -17,12 +17,12 @@ type shards struct {
 	owners  route.Table
 }
 
-func readShards(ctx context.Context, conn *client.Conn) (shards, error) {
+func readLayout(ctx context.Context, conn *client.Conn) (client.ShardLayout, error) {
 	l, err := conn.Shards(ctx)
 	if errors.Is(err, client.ErrUnsupported) { // a node of an earlier release
-		return shards{}, nil
+		return client.ShardLayout{}, nil
 	}
-	return shardsOf(l), err
+	return l, err
 }
 
 func shardsOf(l client.ShardLayout) shards {

@@ -37,6 +37,10 @@ func (r *Restore) Publish(ctx context.Context) (err error) {
 	if err == nil || errors.Is(err, ErrHeld) {
 		return err
 	}
+	return unfinished(err)
+}
+
+func unfinished(err error) error {
 	return fmt.Errorf("not finished: run the same command again to continue: %w", err)
 }
 
