@@ -163,7 +163,7 @@ func (r rights) showEvent(e *transport.TraceEvent, bySender bool) bool {
 		if queue == "" { // the answer to a request
 			queue = access.All
 		}
-		return r.may(access.Look, queue) && (!bySender || r.may(access.Consume, queue))
+		return r.lists(access.Look, queue) && (!bySender || r.may(access.Consume, queue))
 	}
 	// In the event of a move, Queue is the source and Detail the target.
 	switch moved := e.Kind == api.TraceMoved; {
@@ -190,7 +190,7 @@ func (r rights) hideDetail(e *transport.TraceEvent) {
 
 // hideEvents filters the reply to "trace" on the client's node. For "timeline", showEvent does that.
 func (r rights) hideEvents(x *transport.TraceReply) {
-	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.may(access.Look, e.Queue) })
+	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.lists(access.Look, e.Queue) })
 	for i := range x.Events {
 		r.hideDetail(&x.Events[i])
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/replies"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -25,9 +26,14 @@ import (
 
 const hiddenName = api.HiddenName
 
-// shown returns the name if the user has any right on it, and otherwise hiddenName.
+// lists reports whether a list has a name for the user, who needs a right on it.
+func (r rights) lists(verb access.Verb, name string) bool {
+	return r.may(verb, name) && !replies.Hidden(r.user, name)
+}
+
+// shown returns the name if the user may see it, and otherwise hiddenName.
 func (r rights) shown(name string) string {
-	if name == "" || r.may(access.Any, name) {
+	if name == "" || r.lists(access.Any, name) {
 		return name
 	}
 	return hiddenName
@@ -82,10 +88,10 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		var l transport.QueueList
 		return visiblePage(ctx, qs, q, &l, &l.Queues, &l.More, func(i *api.QueueInfo) (string, bool) {
 			r.hideNames(i)
-			return i.Name, r.may(access.Any, i.Name)
+			return i.Name, r.lists(access.Any, i.Name)
 		})
 	case transport.QuerySummaries:
-		return visibleSummaries(ctx, qs, q, func(i *api.QueueSummary) bool { return r.may(access.Any, i.Name) })
+		return visibleSummaries(ctx, qs, q, func(i *api.QueueSummary) bool { return r.lists(access.Any, i.Name) })
 	case transport.QueryTopics:
 		var l transport.TopicList
 		return visiblePage(ctx, qs, q, &l, &l.Topics, &l.More, func(i *api.TopicInfo) (string, bool) {
@@ -94,7 +100,7 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	case transport.QueryConsumers:
 		var l transport.ConsumerList
 		return visiblePage(ctx, qs, q, &l, &l.Consumers, &l.More, func(i *transport.ConsumerInfo) (string, bool) {
-			return consumerKey{i.Group, i.ID}.String(), r.may(access.Look, i.Queue)
+			return consumerKey{i.Group, i.ID}.String(), r.lists(access.Look, i.Queue)
 		})
 	case transport.QueryQueue:
 		return editedReply(ctx, qs, &q, func(i *transport.QueueReply) { r.hideNames((*api.QueueInfo)(i)) })
@@ -114,7 +120,7 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		return editedReply(ctx, qs, &q, r.hideEvents)
 	case transport.QueryDrops:
 		return editedReply(ctx, qs, &q, func(l *transport.DropList) {
-			l.Drops = slices.DeleteFunc(l.Drops, func(d api.DropInfo) bool { return !r.may(access.Any, d.Name) })
+			l.Drops = slices.DeleteFunc(l.Drops, func(d api.DropInfo) bool { return !r.lists(access.Any, d.Name) })
 		})
 	case transport.QueryConnections: // a user sees only its own, unless it has RabbitMQ's tag for monitoring
 		if !r.user.Monitors() {
@@ -140,7 +146,7 @@ func hiddenTotals(ctx context.Context, qs *queries, r rights, q routedQuery) (tr
 	}
 	hidden := func(name string) bool {
 		vhosts[vhost.Of(name).Prefix()] = true
-		return !r.may(access.Any, name)
+		return !r.lists(access.Any, name)
 	}
 	// The client's Name and After are dropped: by varying them and comparing the totals, it could find out hidden
 	// names. visiblePage asks for one item more than the limit, which makes pageMax.

@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/rabbit/replies"
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport"
@@ -227,7 +228,7 @@ func visibleMetrics(of prometheus.Gatherer, rules *access.Rules, user string) pr
 		return of
 	}
 	hidden := func(l *dto.LabelPair) bool {
-		return l.GetName() == "queue" && !rules.May(user, access.Look, l.GetValue())
+		return l.GetName() == "queue" && (!rules.May(user, access.Look, l.GetValue()) || replies.Hidden(rules.User(user), l.GetValue()))
 	}
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := of.Gather()

@@ -109,3 +109,27 @@ func TestDirectReplyToEndsWithThePermission(t *testing.T) {
 	c.want(204, "DELETE permissions/shop/ann")
 	require.Equal(t, amqp.ConnectionForced, amqptest.Receive(t, closed).Code)
 }
+
+func TestListsHideTheReplyQueuesOfOtherUsers(t *testing.T) {
+	c, n := startCallers(t)
+	for _, user := range []string{"ann", "bob"} {
+		c.want(204, "PUT users/"+user+` {"tags": "management"}`)
+		c.want(204, "PUT permissions/shop/"+user+permitsAll)
+		_, err := consumeReplies(amqptest.Channel(t, n.DialAs(user, "p", "shop")))
+		require.NoError(t, err)
+	}
+	for _, route := range []string{"queues", "queues/shop", "queues/shop?page=1&name=reply", "bindings"} {
+		text := tool{t, c.node, "ann", "p"}.get(route).text
+		require.Contains(t, text, directReplyTo+".ann.", route)
+		require.NotContains(t, text, directReplyTo+".bob.", route)
+		require.Contains(t, c.get(route).text, directReplyTo+".bob.", "an administrator sees all")
+	}
+	eve := n.Connect(client.WithCredentials(n.Credentials(n.AddUser(&access.User{Name: "eve", Look: []string{"vhost.shop.>"}}))))
+	for q, err := range eve.Queues(t.Context(), "") {
+		require.NoError(t, err)
+		require.NotContains(t, q.Name, directReplyTo)
+	}
+	for consumer, err := range eve.Consumers(t.Context(), "") {
+		t.Errorf("eve sees the consumer %v: %v", consumer, err)
+	}
+}
