@@ -132,7 +132,7 @@ func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *a
 	case ofDev != "":
 		return s.writeCredentials(ctx, conn, rules(), access.DevUser, ofDev)
 	case addsUsers && s.conf.TLSCert == "" && !slices.ContainsFunc(rules().Document().Users, canManage):
-		user := access.UserFor(access.NodeUserPrefix + s.conf.Node)
+		user := localUser(s.conf.Node)
 		if u := rules().User(user); u != nil && !u.Admin {
 			s.log.Warn("commands cannot log in, because this user is no administrator: start the node with --secure", "user", user)
 			return nil
@@ -239,10 +239,8 @@ func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *
 		}
 		return nil
 	}
-	if old, err := client.ReadCredentials(path); err == nil {
-		if _, err := rules.VerifyToken(old.Token, time.Now()); err == nil {
-			return nil
-		}
+	if hasValidToken(rules, path) {
+		return nil
 	}
 	token, secret := access.NewToken(user, time.Now(), time.Time{})
 	_, err := conn.ChangeAccess(ctx, func(d *access.Document) error {

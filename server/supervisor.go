@@ -170,7 +170,10 @@ func (s *Supervisor) open() (*node, error) {
 func (s *Supervisor) run(n *node) {
 	var background sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	background.Go(func() { s.becomeReady(ctx) })
+	background.Go(func() {
+		s.becomeReady(ctx)
+		s.watchLocalUsers(ctx)
+	})
 	background.Go(func() { s.watchLimits(ctx) })
 	err := s.supervise(n)
 	cancel()
