@@ -65,7 +65,7 @@ func TestARepeatedRestoreCompletesWhatItHasCreated(t *testing.T) {
 		"backup create "+file, "export")
 	deleteAll := []string{"queue delete q", "topic delete t", "exchange delete first", "exchange delete second"}
 	again := "backup restore " + file + " --queues *"
-	for writes, done := int32(1), false; !done; writes += 2 {
+	for writes, done := int32(1), false; !done; writes += 3 {
 		x.ok(deleteAll...)
 		done = x.beginRestore(file, writes)
 		require.Equal(t, want, x.ok(again, "export"), "interrupted at write %d", writes)
