@@ -183,7 +183,8 @@ func (p *pilot) ask(ctx context.Context, servers map[raft.ServerID]*autopilot.Se
 		}
 	}
 	out := make(map[string]StatsReply, len(nodes))
-	for _, r := range link.AskAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, StatsRequest{Group: p.r.ID()}) {
+	q := StatsRequest{Group: p.r.ID(), LeaderTerm: p.r.raft.CurrentTerm(), NotCommitting: p.r.NotCommitting()}
+	for _, r := range link.AskAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, q) {
 		// The node may answer for another server than the configuration has, as after a rebuild.
 		if servers[raftID(r.ServerID)] != nil {
 			// A member is unfit if it has more entries than its leader, or falls behind because its disk is full.

@@ -40,6 +40,7 @@
 //	verify.go           linearizable reads; confirm.go: the answers of followers that they need
 //	leadership.go       the beginning and end of a leadership, leadership transfer
 //	termwatch.go        detects a leader that changes too often
+//	commitwatch.go      detects a leader that commits nothing
 //	adapter.go          raft.FSM for an fsm.State; applied.go, digests.go, attributes.go
 //	unload.go           frees the state while a snapshot from the leader is decoded
 //	freedisk.go         the disk space of this replica and of the other voters
@@ -71,6 +72,7 @@
 //	remove.go           removes servers, by a command or because their node has a newer one
 //	rebuild.go          wipes a replica that differs from the others, or cannot follow its leader
 //	failover.go         an immediate election when the leader's process has ended
+//	hostnames.go        the last addresses of peers, for a failover without a name server
 //	processes.go        the end of the sessions that are tied to a process
 //	quorum.go           reachable voters, and how many more nodes may fail; status.go
 //	metrics.go          its metrics; raftmetrics.go: those of hashicorp/raft

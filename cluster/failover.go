@@ -157,7 +157,7 @@ func (n *Node) processEnded(l closedLink, sign func() bool) bool {
 func (n *Node) portClosed(addr string) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
 	defer cancel()
-	nc, err := n.opts.Network.Dial(ctx, addr)
+	nc, err := n.network.Dial(ctx, addr)
 	if err == nil {
 		nc.Close()
 		return false

@@ -12,6 +12,7 @@ import (
 type Metrics struct {
 	term        *prometheus.GaugeVec
 	climbs      *prometheus.GaugeVec
+	stuck       *prometheus.GaugeVec
 	leads       *prometheus.GaugeVec
 	commitIndex *prometheus.GaugeVec
 	appliedAt   *prometheus.GaugeVec
@@ -75,6 +76,7 @@ func NewMetrics() *Metrics {
 	}
 	m.term = gauge("term", "Raft term of the group.", "group")
 	m.climbs = gauge("term_climbs", "1 while leaders change too often: by 4 terms or more in a minute.", "group")
+	m.stuck = gauge("not_committing", "1 while the leader's next entry has waited 30 s or more for its commit.", "group")
 	m.leads = gauge("leader", "1 while this node leads the group and may write.", "group")
 	m.commitIndex = gauge("commit_index", "Last committed entry that this node knows of.", "group")
 	m.appliedAt = gauge("applied_index", "Last entry that this node has applied.", "group")
@@ -162,6 +164,10 @@ func (m *Metrics) leadership(group uint32, term uint64, self bool) {
 
 func (m *Metrics) termClimbs(group uint32, climbing bool) {
 	m.climbs.WithLabelValues(label(group)).Set(boolGauge(climbing))
+}
+
+func (m *Metrics) notCommitting(group uint32, on bool) {
+	m.stuck.WithLabelValues(label(group)).Set(boolGauge(on))
 }
 
 func (m *Metrics) indexes(group uint32, term, commit uint64) {

@@ -22,6 +22,7 @@ type Node struct {
 	log        *slog.Logger
 	id         *identity // its name and IDs, as saved in the data directory
 	peers      *Peers
+	network    *hostNames // opts.Network with the last addresses of the peers
 	replicas   *replicaSet
 	roster     *roster                // which servers run on the other nodes
 	catalog    *Catalog               // the layout, the users and the leaders of the shards
@@ -61,6 +62,7 @@ func NewNode(opts NodeOptions) (*Node, error) {
 		done:        make(chan struct{}),
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
+	n.network = &hostNames{Network: opts.Network, ctx: n.ctx, lookupHost: opts.LookupHost, last: map[string]*lookup{}}
 	n.replicas = newReplicaSet(n)
 	var err error
 	if n.id, err = openIdentity(opts); err != nil {
@@ -89,7 +91,7 @@ func (n *Node) openPeers() (err error) {
 	o.Node, o.ServerID = n.opts.Name, n.id.get().ServerID
 	o.PeerAddr, o.ClientAddr, o.Build = n.opts.PeerAddr, n.opts.ClientAddr, n.opts.Build
 	o.MachineVersionHeld = n.opts.MachineVersion // the operator's limit, which the other nodes must know
-	o.Network, o.TLS, o.Keys, o.WallSkew = n.opts.Network, n.opts.TLS, n.opts.Keys, n.opts.WallSkew
+	o.Network, o.TLS, o.Keys, o.WallSkew = n.network, n.opts.TLS, n.opts.Keys, n.opts.WallSkew
 	o.Compress, o.Budget = n.opts.Compress, n.opts.Group.Budget
 	o.Cluster = n.ClusterID
 	o.Adopt = n.id.adopt // a node without a cluster takes the ID of the one that it joins
@@ -111,6 +113,7 @@ func (n *Node) Start(h NodeHandler) {
 	n.peers.Start(h)
 	n.loops.Go(n.membershipLoop)
 	n.loops.Go(n.failoverLoop)
+	n.loops.Go(func() { n.network.refresh(n.peers.PeerAddrs) })
 	agent := &agent{node: n, started: time.Now(), warnings: rareWarnings{log: n.log}} // keeps this node in the layout
 	for _, loop := range []func(context.Context){n.roster.announce, n.catalog.Run, n.controller.Run, agent.run, n.copies.inbox.run, shardParts{n}.notify} {
 		n.loops.Go(func() { loop(n.ctx) })
@@ -219,6 +222,7 @@ func (n *Node) onClock(node string, wallMillis int64) {
 
 // onHello is called when a link comes up. The node may have a new address.
 func (n *Node) onHello(h transport.PeerHello) {
+	n.network.lookUp(h.PeerAddr) // only one side has dialed the link
 	// The other node needs this one's list of servers and its catalog.
 	n.roster.linkUp()
 	n.catalog.Wake()

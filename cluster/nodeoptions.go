@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
@@ -93,6 +94,9 @@ type NodeOptions struct {
 	DropSource func(group uint32, aside bool) error
 
 	Zone string // of this node; replicas of a shard are placed in different ones
+
+	// LookupHost returns at least one address of a host, or an error. If it is nil, Network gets the host names.
+	LookupHost func(ctx context.Context, host string) ([]string, error)
 
 	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
 	Network    transport.Network

@@ -144,17 +144,19 @@ func (n *Node) Votes() bool {
 }
 
 // quorumLoop logs when a majority of the group's voters becomes unreachable, and when it
-// is reachable again.
+// is reachable again. It also detects a majority that is reachable, but commits nothing.
 func (r *replica) quorumLoop(ctx context.Context) {
 	tick := time.NewTicker(r.node.opts.MembershipEvery)
 	defer tick.Stop()
 	var reachable quorumWatch
+	var commits commitWatch
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
+		r.watchCommits(&commits)
 		q := r.node.quorum(r)
 		switch reachable.changed(q.lost()) {
 		case quorumLost:

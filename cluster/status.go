@@ -45,6 +45,9 @@ func (n *Node) BuildOf(serverID string) (name string, supports uint16) {
 // StatsRequest asks for the statistics of a replica.
 type StatsRequest struct {
 	Group uint32 `body:"required"`
+
+	LeaderTerm    uint64 // 0 unless the leader asks
+	NotCommitting bool   // see Group.NotCommitting
 }
 
 // StatsReply answers a StatsRequest.
@@ -65,10 +68,17 @@ type StatsReply struct {
 	WallMs, SteadyMs, OriginMs int64 // its clocks, see clock.Reading
 }
 
-func (n *Node) onStats(_ context.Context, _ string, q StatsRequest) (StatsReply, error) {
+func (n *Node) onStats(_ context.Context, from string, q StatsRequest) (StatsReply, error) {
 	r, err := n.findReplica(q.Group)
 	if err != nil {
 		return StatsReply{}, err
+	}
+	switch {
+	case from == n.opts.Name: // the leader asks itself too
+	case q.NotCommitting:
+		r.stuckTerm.Store(q.LeaderTerm)
+	default:
+		r.stuckTerm.CompareAndSwap(q.LeaderTerm, 0)
 	}
 	return r.stats()
 }

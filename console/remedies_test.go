@@ -45,11 +45,14 @@ func clusterPage(t *testing.T, c status.Cluster) string {
 func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	cutOff, replaced := threeNodes("n2", "++-"), threeNodes("n1", "++-")
 	cutOff.Confirmed, cutOff.Groups[0].Fault = false, "timeout"
+	stuck := threeNodes("n2", "+++")
+	stuck.Groups[0].Warnings = []string{"not_committing"}
 	unfit := threeNodes("n1", "++~")
 	unfit.Groups[0].Members[2].Unfit = "its log is ahead"
 	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
 	for want, c := range map[string]status.Cluster{
 		"Node n1 is connected, but not in step":  threeNodes("n1", "~~~"),
+		"Correct the MTU between n2":             stuck,
 		"its log is ahead":                       unfit,
 		"3 of 3 voters answer":                   threeNodes("", "~++"),
 		"Start the nodes that are not connected": threeNodes("", "~--"),

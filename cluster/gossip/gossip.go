@@ -252,7 +252,7 @@ func (g *Gossip) joinLoop(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			if _, err := g.list.Join([]string{addr}); err != nil {
+			if err := g.join(ctx, addr); err != nil {
 				errs = append(errs, err)
 			}
 		}
@@ -271,6 +271,30 @@ func (g *Gossip) joinLoop(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
+	}
+}
+
+// joinGrace is how long a node that stops waits for a running join.
+const joinGrace = time.Second
+
+// join contacts one address. memberlist cannot cancel its lookup, which may wait a minute for a silent
+// name server. So a node that stops leaves such a join behind.
+func (g *Gossip) join(ctx context.Context, addr string) error {
+	done := make(chan error, 1)
+	go func() {
+		_, err := g.list.Join([]string{addr})
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(joinGrace):
+		return ctx.Err()
 	}
 }
 

@@ -29,6 +29,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader: nothing is published or delivered, except in other shards than main"
 
+      # Followers export this too, because a leader with a wrong MTU may not be scraped.
+      - alert: FerryNotCommitting
+        expr: max by (job, group) (ferry_cluster_not_committing) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} commits nothing in group {{ $labels.group }}: check the MTU, or stop the leader if all other nodes run"
+
       # It also fires if all nodes of the shard are down, and so export nothing.
       - alert: FerryShardNoLeader
         expr: group by (job, group, shard) (ferry_shard_info{group!="0"}) unless on (job, group) ferry_cluster_leader == 1

@@ -151,6 +151,16 @@ func (p *Peers) Nodes() []transport.NodeInfo {
 	return out
 }
 
+// PeerAddrs returns the addresses of all other nodes.
+func (p *Peers) PeerAddrs() (all []string) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	for _, x := range p.peers {
+		all = append(all, x.addresses().peerAddr)
+	}
+	return all
+}
+
 // ClientAddr returns a node's address for clients, or "" if it is unknown.
 func (p *Peers) ClientAddr(node string) string {
 	if node == p.opts.Node {

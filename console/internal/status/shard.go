@@ -29,6 +29,11 @@ func (c Cluster) Shards() (rows []Shard) {
 	return rows
 }
 
+// CommitsNothing reports whether the leader of any shard commits nothing.
+func (c Cluster) CommitsNothing() bool {
+	return slices.ContainsFunc(health.Cluster(c).Shards(), health.Shard.CommitsNothing)
+}
+
 // Health returns the state of the shard.
 func (r Shard) Health() (h State) {
 	switch h.Class = Blocked; {
@@ -36,6 +41,8 @@ func (r Shard) Health() (h State) {
 		h.Text = string(r.State)
 	case r.Leader == "":
 		h.Text, h.Class = "no leader", Urgent
+	case r.CommitsNothing():
+		h.Text, h.Class = "commits nothing", Urgent
 	case len(r.Status.Alarms) > 0:
 		h.Text, h.Class = "refuses publishes", Urgent
 	case r.Behind:

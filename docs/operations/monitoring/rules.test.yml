@@ -171,6 +171,17 @@ tests:
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has held a message for 2h 0m 0s"}}]
       - {eval_time: 20m, alertname: FerryMessagesExpire, exp_alerts: []}
 
+  - name: a follower reports that its leader commits nothing
+    interval: 15s
+    input_series:
+      - {series: 'ferry_cluster_not_committing{job="ferry",instance="n2",group="0"}', values: '1x4 0x4'}
+      - {series: 'ferry_cluster_not_committing{job="ferry",instance="n3",group="0"}', values: '0x9'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: FerryNotCommitting
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry commits nothing in group 0: check the MTU, or stop the leader if all other nodes run"}}]
+      - {eval_time: 2m, alertname: FerryNotCommitting, exp_alerts: []}
+
   - name: a leader refuses publishes, has a slow disk and a wrong clock
     interval: 15s
     input_series:

@@ -65,6 +65,9 @@ const (
 	WarningOutdated  = "outdated_majority"
 )
 
+// WarningNotCommitting is the warning of a group whose next entry has waited 30 s for its commit.
+const WarningNotCommitting = "not_committing"
+
 // SeverityOf ranks the warning of a node.
 func SeverityOf(w client.NodeWarning) Severity {
 	switch w.Kind {

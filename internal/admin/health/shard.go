@@ -73,9 +73,17 @@ func (s Shard) needsUnfit() bool {
 	return s.Status.HealthyVoters <= s.Status.Voters/2 && len(s.voters(func(m client.MemberInfo) bool { return m.Unfit != "" })) > 0
 }
 
+// CommitsNothing reports whether the shard's entries are not committed, and no unfit voter explains that.
+func (s Shard) CommitsNothing() bool {
+	return slices.Contains(s.Status.Warnings, WarningNotCommitting) && !s.needsUnfit()
+}
+
 // Redundancy says how many more nodes may fail.
 func (s Shard) Redundancy() string {
 	g := s.Status
+	if s.CommitsNothing() {
+		return fmt.Sprintf("%d of %d voters answer: nothing is committed, no writes", len(s.voters(Answers)), g.Voters)
+	}
 	if !s.Led() {
 		return fmt.Sprintf("0 of %d voters healthy: no leader answers, no writes", g.Voters)
 	}
@@ -111,6 +119,8 @@ func (c Cluster) shardProblems(s Shard, nodes []Node) []Problem {
 // returns the zero Problem if there is none.
 func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 	switch {
+	case s.CommitsNothing():
+		return commitProblem(s, cmp.Or(s.Leader, c.Node)) // a leader does not name itself before its first commit
 	case s.State == client.ShardRecovering, s.State == client.ShardOpen && !s.Led():
 		p := Problem{Severity: Critical, Kind: "no_leader", Title: s.title + " has no leader",
 			Detail: "Unless node " + c.Node + " is cut off, its queues take and deliver no messages, and it applies no revocation of rights."}
@@ -121,6 +131,9 @@ func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 			p.Detail = "The leader " + s.Leader + " does not answer, or reaches no majority: " + s.Status.Fault + ". " + p.Detail
 		}
 		p.Remedy, p.Command = c.comeback(s, nodes)
+		if s.Leader != "" {
+			p.Remedy += " If " + s.Leader + " runs and stays the leader, check the MTU of its network."
+		}
 		return p
 	case s.State != client.ShardOpen:
 		return Problem{Severity: Degraded, Kind: "not_open", Title: s.title + " is " + string(s.State), Detail: "Its queues take and deliver no messages.",
@@ -130,6 +143,19 @@ func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 			Detail: "Its clients may still have rights that were taken away.", Remedy: "Repair the network between its leader " + s.Leader + " and the other nodes."}
 	}
 	return Problem{}
+}
+
+// commitProblem describes a leader that commits nothing. It offers no transfer of the leadership, because
+// the successor would need the entries that do not arrive.
+func commitProblem(s Shard, leader string) Problem {
+	p := Problem{Severity: Critical, Kind: WarningNotCommitting, Title: s.title + " has committed nothing for 30 s or more",
+		Detail: "Publishes, deliveries and acks wait. The heartbeats of the leader " + leader + " reach a majority, but its entries do not. " +
+			"The likely cause is a wrong MTU: the network drops large packets.",
+		Remedy: "Correct the MTU between " + leader + " and the other nodes."}
+	if s.Status.Voters > 2 {
+		p.Remedy += " Until then, if all other nodes run, stop " + leader + " and leave it stopped: they elect another leader."
+	}
+	return p
 }
 
 // comeback says how a shard without a leader returns. It offers a recovery only where that can work.
@@ -235,6 +261,9 @@ var alarms = map[string][2]string{
 
 func alarmProblems(s Shard) (all []Problem) {
 	for _, name := range slices.Concat(s.Status.Alarms, s.Status.Warnings) {
+		if name == WarningNotCommitting {
+			continue // see stateProblem
+		}
 		p := Problem{Severity: Degraded, Kind: name, Title: cmp.Or(alarms[name][0], "the leader reports "+name), Remedy: alarms[name][1]}
 		if name == api.ExplainDisk && s.needsUnfit() {
 			p.Detail = "Its majority needs an unhealthy voter. While that cannot catch up, deliveries, acks and purges wait too."
