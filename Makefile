@@ -146,7 +146,7 @@ test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, 
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@
 
-jepsen: build $(OLD) ## break real clusters in 27 ways, then with the workloads of features while time is left (10 min; root)
+jepsen: build $(OLD) ## break real clusters in 29 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen
 
 jepsen-long: build $(OLD) ## the same for an hour: other seeds, longer faults, every pair of them

@@ -71,6 +71,7 @@ type arena struct {
 	dir      string // mounts and data
 	lab      *lab.Lab
 	net      *wire.Net
+	dns      *lab.NameServer // nil if the nemesis needs none
 	cluster  *nodes.Cluster
 	machines []*machine
 	admin    *client.Conn
@@ -130,6 +131,11 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 		return nil, err
 	}
 	a.net = a.lab.Net
+	if p.nemesis.named {
+		if a.dns, err = a.lab.ServeNames(); err != nil {
+			return a, err
+		}
+	}
 	for i := range count {
 		if err := a.addMachine(fmt.Sprintf("n%d", i+1), p.set == Shards); err != nil {
 			return nil, err
@@ -221,6 +227,9 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 		if a.nemesis.old {
 			n.Use(a.o.oldProgram())
 		}
+		if a.nemesis.named {
+			n.Use(a.o.Binary, []string{"--advertise", n.Name + lab.Domain + ":7700", "--advertise-client", n.Addr})
+		}
 	}
 	if sharded {
 		a.limitNodes()
@@ -275,6 +284,9 @@ func (a *arena) close() error {
 		n.Wait()
 	}
 	errs = append(errs, a.logFiles.close())
+	if a.dns != nil {
+		errs = append(errs, a.dns.Close())
+	}
 	if a.lab != nil {
 		errs = append(errs, a.lab.Close())
 	}

@@ -22,6 +22,8 @@ type nemesis struct {
 	frozen bool
 	// old: the nodes begin the run with the older program.
 	old bool
+	// named: the nodes advertise host names, and the run has a name server.
+	named bool
 	// bolt: the last machine has its log in raft-boltdb.
 	bolt bool
 	// intact: the faults damage no durable data, so no node may find any damage.

@@ -21,6 +21,8 @@ var networkNemeses = []nemesis{
 	{name: "flapping", does: flapping},
 	{name: "client-cut", does: clientCut},
 	{name: "delay-loss", does: delayLoss},
+	{name: "silent-dns", frozen: true, named: true, does: silentDNS},
+	{name: "wrong-mtu", does: wrongMTU},
 }
 
 // link is one direction of the connection between two hosts.
@@ -144,6 +146,38 @@ func delayLoss(ctx context.Context, a *arena) error {
 	a.wait(ctx, a.o.Time)
 	f.end(bad.lift()...)
 	return nil
+}
+
+// silentDNS takes away the name server and the leader at once, as if one machine had both.
+func silentDNS(ctx context.Context, a *arena) error {
+	m := a.leaderOr(true)
+	f := a.begin("silent name server", []*machine{m})
+	a.dns.Silent.Store(true)
+	err := a.kill(m)
+	a.wait(ctx, a.o.Time)
+	err = errors.Join(err, a.awaitSuccessor(m))
+	a.dns.Silent.Store(false)
+	f.end(history.Bite{What: "lookups ignored", Count: a.dns.Ignored.Load()})
+	return errors.Join(err, a.up(m))
+}
+
+// wrongMTU drops large packets between the leader and the other nodes: heartbeats pass, and entries do
+// not. Then it follows the advice of the status, and stops the leader.
+func wrongMTU(ctx context.Context, a *arena) error {
+	m := a.leaderOr(true)
+	f := a.begin("wrong MTU", []*machine{m})
+	narrow := a.applyRule(wire.Rule{MTU: 1400}, links([]string{m.Name}, names(a.others(m)))...)
+	a.wait(ctx, a.o.Time/4) // the stop takes longer than the rest
+	err := errors.Join(bounded(a.ctx, stopsIn, m.Stop), a.awaitSuccessor(m))
+	f.end(narrow.lift()...)
+	return errors.Join(err, a.up(m))
+}
+
+// awaitSuccessor waits until another node leads, which means that it has committed an entry.
+func (a *arena) awaitSuccessor(old *machine) error {
+	return bounded(a.ctx, upWithin, func(ctx context.Context) error {
+		return a.until(ctx, "another leader than "+old.Name, func() bool { return a.leader() != old.Name })
+	})
 }
 
 // activeRule is a rule that applies to some links.

@@ -49,7 +49,7 @@ func (l *link) decide(r *Rule, f frame, now time.Time) fate {
 	jitter := time.Duration((l.random.Float64()*2 - 1) * float64(r.Jitter))
 	damage := l.random.Uint64()
 	switch {
-	case r.Block:
+	case r.Block, r.MTU > 0 && len(f.packet()) > r.MTU:
 		l.count.blocked.Add(1)
 		return fate{drop: true}
 	case lost:
@@ -426,6 +426,10 @@ type Rule struct {
 	// gets a reset.
 	Block bool
 	Reset bool
+
+	// MTU blocks larger packets, and does not tell the sender; 0 is no limit. It must be below the 1,500
+	// bytes of the devices, because an offloaded packet counts as a whole.
+	MTU int
 
 	Loss      float64 // the packet is dropped
 	Duplicate float64 // the packet arrives twice
