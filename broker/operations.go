@@ -223,6 +223,7 @@ var operations = []operation{
 	{kind: command.KindCheckpoint, forward: leaderOnly},
 	{kind: command.KindAccessSet, forward: leaderOnly},
 	{kind: command.KindCertificates, forward: leaderOnly},
+	{kind: command.KindPoliciesDone, forward: leaderOnly},
 	{kind: command.KindLayoutSet, forward: leaderOnly},
 	{kind: command.KindCopy, forward: leaderOnly},
 	{kind: command.KindScheduleTick, forward: leaderOnly},

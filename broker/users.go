@@ -34,6 +34,8 @@ const (
 	// versionWait is how long the first change of users waits for the machine version, which the
 	// leader raises shortly after a cluster was formed or upgraded.
 	versionWait = 3 * time.Second
+	// ownAlternatesMax is the largest length of transport.AccessDocument.OwnAlternates.
+	ownAlternatesMax = 1 << 14
 )
 
 // userControls are the controls that change users, with the machine version that each needs. A
@@ -78,7 +80,10 @@ func parseExtrasSet(body []byte) (command.Command, error) {
 	if err != nil {
 		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
 	}
-	return &command.AccessSet{Revision: m.Revision, Document: m.Document, Extras: extras.Encode()}, nil
+	if len(m.OwnAlternates) > ownAlternatesMax || slices.ContainsFunc(m.OwnAlternates, func(name string) bool { return len(name) > api.MaxNameBytes }) {
+		return nil, transport.Errorf(api.CodeInvalid, "at most %d exchanges, with names of up to %d bytes, can keep their alternates", ownAlternatesMax, api.MaxNameBytes)
+	}
+	return &command.AccessSet{Revision: m.Revision, Document: m.Document, Extras: extras.Encode(), OwnAlternates: m.OwnAlternates}, nil
 }
 
 // parseUsersSet is parseExtrasSet for a client that knows the newest form of the document. Whole tells the state
@@ -178,6 +183,9 @@ func onChangeUsers(ctx context.Context, n *comparer, kind string, body []byte) (
 	}
 	if err := awaitUsersVersion(ctx, n, kind); err != nil {
 		return nil, err
+	}
+	if set, ok := c.(*command.AccessSet); ok && !n.shards.main.version().FinishesPolicies() {
+		set.OwnAlternates = nil // older nodes cannot decode it
 	}
 	revoked := n.rules.newest().Revoked // from before the change, so that announce sees whether it took a right away
 	var r transport.Result

@@ -99,6 +99,8 @@ func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) e
 // ChangeExtras is like ChangeAccess, and changes the passwords, vhosts and policies in the same step, which
 // needs machine version 4. A cluster without users gets none unless the document is changed. A removed user
 // loses its passwords, and a policy without an owner gets the caller.
+//
+// From machine version 7 on, the cluster soon updates the queues and exchanges that a changed policy matches.
 func (c *Conn) ChangeExtras(ctx context.Context, change func(*access.Document, *access.Extras) error) (Access, error) {
 	return c.changeAccess(ctx, accessOptions{}, change)
 }
@@ -114,10 +116,18 @@ func (c *Conn) ChangeExtrasKeepingRoutes(ctx context.Context, change func(*acces
 	return c.changeAccess(ctx, accessOptions{keepRoutes: true}, change)
 }
 
+// ChangeExtrasKeepingAlternates is like ChangeExtras, but the named exchanges keep an alternate that the policies no
+// longer give them.
+func (c *Conn) ChangeExtrasKeepingAlternates(ctx context.Context, exchanges []string, change func(*access.Document, *access.Extras) error) (Access, error) {
+	return c.changeAccess(ctx, accessOptions{ownAlternates: exchanges}, change)
+}
+
 // accessOptions are the options of changeAccess.
 type accessOptions struct {
 	startUsers bool // store the first document even if that is unchanged
 	keepRoutes bool // see ChangeExtrasKeepingRoutes
+
+	ownAlternates []string // see ChangeExtrasKeepingAlternates
 }
 
 // changeAccess changes the users and the extras.
@@ -140,7 +150,7 @@ func (c *Conn) changeAccess(ctx context.Context, o accessOptions, change func(*a
 		if wasOpen && !a.onlyAnonymous() {
 			c.listUsedVhosts(ctx, &a.Extras)
 		}
-		m := accessChange{AccessDocument: transport.AccessDocument{Revision: revision}, version: access.VersionFirst}
+		m := accessChange{AccessDocument: transport.AccessDocument{Revision: revision, OwnAlternates: o.ownAlternates}, version: access.VersionFirst}
 		text := a.Encode()
 		firstDocument := o.startUsers && a.Revision == 0
 		if firstDocument || !bytes.Equal(users, text) {

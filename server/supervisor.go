@@ -175,6 +175,7 @@ func (s *Supervisor) run(n *node) {
 		s.watchLocalUsers(ctx)
 	})
 	background.Go(func() { s.watchLimits(ctx) })
+	background.Go(func() { s.watchPolicies(ctx) })
 	err := s.supervise(n)
 	cancel()
 	background.Wait()

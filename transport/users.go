@@ -53,6 +53,9 @@ type AccessDocument struct {
 	FullDocument []byte
 	// PartsDocument is set if it has additions of access.VersionParts, which both others leave out.
 	PartsDocument []byte
+	// OwnAlternates are the exchanges that keep their alternates, although the policies in Extras no longer give
+	// them. Only changes have it.
+	OwnAlternates []string
 }
 
 func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }

@@ -31,6 +31,9 @@ type AccessSet struct {
 	// KeepRoutes says that a working binding, alternate or dead-letter exchange loses its owner instead of
 	// stopping, if the change takes that user's rights away (feed.Lasts). It needs Whole and machine version 6.
 	KeepRoutes bool
+	// OwnAlternates are the exchanges that keep their alternates, although the policies no longer give them. It
+	// needs Extras and machine version 7.
+	OwnAlternates []string
 }
 
 // VersionKeptRoutes is the first version with AccessSet.KeepRoutes.
@@ -49,13 +52,31 @@ func (x *AccessSet) fields(f *codec) {
 	if (f.reads && f.in.Left() > 0) || len(x.Extras) > 0 || x.Whole {
 		f.binary(&x.Extras)
 	}
-	if (f.reads && f.in.Left() > 0) || x.Whole {
+	if (f.reads && f.in.Left() > 0) || x.Whole || len(x.OwnAlternates) > 0 {
 		f.bool(&x.Whole)
 	}
-	if (f.reads && f.in.Left() > 0) || x.KeepRoutes {
+	if (f.reads && f.in.Left() > 0) || x.KeepRoutes || len(x.OwnAlternates) > 0 {
 		f.bool(&x.KeepRoutes)
 	}
+	if (f.reads && f.in.Left() > 0) || len(x.OwnAlternates) > 0 {
+		for i := range resize(f, &x.OwnAlternates, 1) {
+			f.text(&x.OwnAlternates[i])
+		}
+	}
 }
+
+// VersionFinishedPolicies is the first version for which FinishesPolicies is true.
+const VersionFinishedPolicies Version = 7
+
+// FinishesPolicies reports whether the state keeps a change of policies until PoliciesDone.
+func (v Version) FinishesPolicies() bool { return v >= VersionFinishedPolicies }
+
+// PoliciesDone says that the changes of policies up to a revision have reached their queues and exchanges. Only
+// the leader of main creates this command.
+type PoliciesDone struct{ Revision uint64 }
+
+func (*PoliciesDone) Kind() Kind        { return KindPoliciesDone }
+func (x *PoliciesDone) fields(f *codec) { f.uint(&x.Revision) }
 
 // Certificates allows or refuses the certificates of a user. Only the leader creates this command,
 // from machine version 3 on.

@@ -72,6 +72,7 @@ const (
 	KindScheduleTick   Kind = 45
 	KindProcessEnded   Kind = 46
 	KindQueueChange    Kind = 47
+	KindPoliciesDone   Kind = 48
 )
 
 // table has, for each kind, its name in dumps of the log and a function that makes an empty command.
@@ -127,6 +128,7 @@ var table = [...]struct {
 	KindScheduleTick:   {"scheduletick", func() Command { return new(ScheduleTick) }},
 	KindProcessEnded:   {"processended", func() Command { return new(ProcessEnded) }},
 	KindQueueChange:    {"queuechange", func() Command { return new(QueueChange) }},
+	KindPoliciesDone:   {"policiesdone", func() Command { return new(PoliciesDone) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

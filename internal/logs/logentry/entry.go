@@ -65,7 +65,9 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Session, c.Connection, c.Epoch, c.Number = id(x.Session), x.Connection, x.Epoch, x.Number
 	case *command.AccessSet:
 		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(slices.Concat(x.Document, x.Extras)))
-		c.Whole, c.KeepRoutes = x.Whole, x.KeepRoutes
+		c.Whole, c.KeepRoutes, c.OwnAlternates = x.Whole, x.KeepRoutes, x.OwnAlternates
+	case *command.PoliciesDone:
+		c.Revision = x.Revision
 	case *command.Certificates:
 		c.User, c.Allowed = x.User, x.Allowed
 	case *command.LayoutSet:

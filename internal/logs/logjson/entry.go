@@ -102,7 +102,9 @@ type Command struct {
 	Document   string `json:"document,omitempty"`    // accessset, copy: SHA-256 of the users
 	Whole      bool   `json:"whole,omitempty"`       // accessset: from a client that knows all patterns
 	KeepRoutes bool   `json:"keep_routes,omitempty"` // accessset: it stops no binding, alternate or dead-letter exchange
-	Layout     string `json:"layout,omitempty"`      // layoutset, copy: its text, which is JSON
+
+	OwnAlternates []string `json:"own_alternates,omitempty"` // accessset: exchanges that keep the alternate of a former policy
+	Layout        string   `json:"layout,omitempty"`         // layoutset, copy: its text, which is JSON
 }
 
 // Messages are the messages of a command. Every field has one value for each message.

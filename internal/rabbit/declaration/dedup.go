@@ -135,6 +135,9 @@ func QueueWarnings(ctx context.Context, conn *client.Conn, info *client.QueueInf
 		}
 		return p.Name == name && vhost.Of(info.Name).Is(p.Vhost)
 	})
+	if lacksPolicies(&x, info, labels) {
+		warnings = append(warnings, "the current policies have not reached it: "+syncAdvice(vhost.Of(info.Name)))
+	}
 	if why := skippedIn(&x, info, labels); why != "" {
 		warnings = append(warnings, why)
 	}

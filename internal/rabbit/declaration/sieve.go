@@ -20,11 +20,11 @@ type selector func(*client.QueueInfo) bool
 
 // eachSelected visits the selected queues among the wanted names with a prefix.
 func eachSelected(ctx context.Context, conn *client.Conn, prefix string, wanted func(native string) bool, selects selector,
-	visit func(q *client.QueueInfo, labels map[string]string) error) error {
+	visit func(q *client.QueueInfo, labels map[string]string) error, opts ...client.ReadOption) error {
 	for q, err := range conn.SelectQueues(ctx, prefix, func(q *client.QueueInfo) (bool, error) {
 		declared := q.AMQPDeclaration != "" // no other queue has policies
 		return declared && wanted(q.Name) && (!ListsLabels(q) || selects(q)), ctx.Err()
-	}) {
+	}, opts...) {
 		var labels map[string]string
 		if err == nil {
 			labels, err = LabelsOf(ctx, conn, &q)

@@ -27,7 +27,7 @@ const (
 )
 
 // SetPolicy adds or replaces a policy, and updates the queues and exchanges of its virtual host. The user,
-// an administrator, becomes its owner. After an interruption, call it again.
+// an administrator, becomes its owner. After an interruption, call it again, or see Unfinished.
 func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
 	if err := CheckPolicy(p); err != nil {
 		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
@@ -57,6 +57,15 @@ func DeletePolicy(ctx context.Context, conn *client.Conn, p access.Policy) error
 	err := changePolicies(ctx, conn, vhost.Name(p.Vhost), func(x *access.Extras) { found = RemovePolicy(x, p) || found })
 	if err == nil && !found {
 		return &client.Error{Code: api.CodeNotFound, Op: "delete policy", Detail: fmt.Sprintf("vhost %q has no policy %q", p.Vhost, p.Name)}
+	}
+	return err
+}
+
+// SyncPolicies gives all queues and exchanges of a virtual host their policies.
+func SyncPolicies(ctx context.Context, conn *client.Conn, v vhost.Name) error {
+	x, err := conn.Access(ctx) // it needs the right admin, as every change of policies
+	if err == nil {
+		_, err = updateAll(ctx, conn, v, &x.Extras, &access.Extras{})
 	}
 	return err
 }

@@ -136,6 +136,7 @@ func TestPolicyListNamesTheQueuesThatAUserMaySee(t *testing.T) {
 		`policy set gifts ^gift {"max-length":7} --vhost shop --priority 1`, `policy set cap .* {"max-length":6}`, "user add ann --consume vhost.shop.b --out "+file)
 	require.Regexp(t, `\n/ +cap +policy .* 0 +0 +{"max-length":6}\nshop +cap +operator policy .* 6 +a, b, c, d, e, \.\.\. .*\n`+
 		`shop +cap +policy .* 5 +a, b, c, d, e  .*\nshop +gifts +policy +\^gift +all +1 +1 +gift cards `, x.ok("policy list"))
+	require.Contains(t, x.ok("policy sync --vhost shop -o json"), "updated")
 	require.NotContains(t, x.ok("policy list --vhost /"), "shop")
 	require.Contains(t, x.ok("policy list --vhost shop -o json"), `"queues":["a","b","c","d","e","gift cards"]`)
 	require.JSONEq(t, `[

@@ -46,6 +46,9 @@ func policyGroup(a *app) *cobra.Command {
 			skipped, _ := declaration.Skipped(ctx, conn, vhost.Name(p.Vhost)) // the change is made, and `ferry queue show` warns too
 			unbounded, _ := declaration.Unbounded(ctx, conn, vhost.Name(p.Vhost))
 			a.sayAll("Warning", slices.Concat(skipped, unbounded))
+			if p.Name == "" {
+				return a.done("vhost", p.Vhost, done)
+			}
 			return a.done("policy", p.Name, done)
 		})
 	}
@@ -75,12 +78,27 @@ func policyGroup(a *app) *cobra.Command {
 			return change(c, "deleted", func(x *access.Extras) { declaration.RemovePolicy(x, p) }, declaration.DeletePolicy)
 		},
 	}
-	for _, c := range []*cobra.Command{set, remove} {
+	sync := &cobra.Command{
+		Use:   "sync",
+		Short: "Update the queues and exchanges that differ from their policies",
+		RunE: func(c *cobra.Command, _ []string) error {
+			v, err := vhost.Parse(p.Vhost)
+			if err != nil {
+				return quoted("vhost", p.Vhost, err.Error())
+			}
+			return change(c, "updated", func(*access.Extras) {}, func(ctx context.Context, conn *client.Conn, _ access.Policy) error {
+				return declaration.SyncPolicies(ctx, conn, v)
+			})
+		},
+	}
+	for _, c := range []*cobra.Command{set, remove, sync} {
 		c.Flags().StringVar(&p.Vhost, "vhost", "/", "its AMQP virtual host")
 		c.Flags().BoolVar(&force, "force", false, "do not ask before a change that deletes messages permanently")
+	}
+	for _, c := range []*cobra.Command{set, remove} {
 		c.Flags().BoolVar(&p.Operator, "operator", false, "an operator policy, which limits the others")
 	}
-	return group("policy", "Set, list and delete policies for AMQP queues and exchanges", a.remote(set), policyList(a), a.remote(remove))
+	return group("policy", "Set, list and delete policies for AMQP queues and exchanges", a.remote(set), policyList(a), a.remote(remove), a.remote(sync))
 }
 
 // policyExamples is the number of queues that the table names for a policy.
@@ -107,6 +125,8 @@ func policyList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			differences, _ := declaration.Differences(ctx, conn, v) // a slow pattern must not hide its policy
+			defer a.sayAll("Warning", differences)
 			return errors.Join(a.printPolicies(policies), incomplete(missing))
 		})
 	}
