@@ -21,19 +21,38 @@ const localUsersPause = 2 * time.Second
 
 func localUser(node string) string { return access.UserFor(access.NodeUserPrefix + node) }
 
+// isLocalUser reports whether a user is the one for the commands beside a node. That of `ferry dev` belongs to n1,
+// also after its container has grown into a cluster.
+func isLocalUser(u access.User, node string) bool {
+	return u.Name == localUser(node) || (node == "n1" && isDevUser(u))
+}
+
+func isDevUser(u access.User) bool { return u.Name == access.DevUser && u.Admin }
+
+// replacedTokens returns the tokens on the node's former volume, if it has started with a new one.
+func (s *setup) replacedTokens(rules *access.Rules) (tokens []access.Token) {
+	if !s.isNew {
+		return nil
+	}
+	own := userOfToken(rules, s.credentialsFile())
+	for _, u := range rules.Document().Users {
+		if isLocalUser(u, s.conf.Node) && u.Name != own {
+			tokens = append(tokens, u.Tokens...)
+		}
+	}
+	return tokens
+}
+
 // watchLocalUsers revokes the tokens on former volumes until ctx ends. Call it after the setup.
 func (s *Supervisor) watchLocalUsers(ctx context.Context) {
 	doors := httpAccess{s.conf, s.runningBroker}
-	var replaced []access.Token
-	if u := doors.Rules().User(localUser(s.conf.Node)); u != nil && s.setup.isNew && !hasValidToken(doors.Rules(), s.setup.credentialsFile()) {
-		replaced = u.Tokens
-	}
+	replaced := s.setup.replacedTokens(doors.Rules())
 	var rules *access.Rules
 	var locals []access.User // of rules, with tokens
 	for ; ctx.Err() == nil; sleep(ctx, localUsersPause) {
 		if now := doors.Rules(); now != rules {
 			rules, locals = now, slices.DeleteFunc(now.Document().Users, func(u access.User) bool {
-				return len(u.Tokens) == 0 || !strings.HasPrefix(u.Name, access.NodeUserPrefix)
+				return len(u.Tokens) == 0 || (!strings.HasPrefix(u.Name, access.NodeUserPrefix) && !isDevUser(u))
 			})
 		}
 		if len(locals) == 0 {
@@ -64,7 +83,7 @@ func (n *node) tokensOfRemoved(ctx context.Context, locals []access.User) (token
 	}
 	nodes := nodesOf(n.cluster.Catalog().Layout(), status.Members)
 	for _, u := range locals {
-		if !slices.ContainsFunc(nodes, func(node string) bool { return localUser(node) == u.Name }) {
+		if !slices.ContainsFunc(nodes, func(node string) bool { return isLocalUser(u, node) }) {
 			tokens = append(tokens, u.Tokens...)
 		}
 	}
@@ -114,11 +133,12 @@ func dropTokens(d *access.Document, passwords []access.Password, tokens []access
 	return users
 }
 
-// hasValidToken reports whether the token in a credentials file works.
-func hasValidToken(rules *access.Rules, path string) bool {
-	c, err := client.ReadCredentials(path)
-	if err == nil {
-		_, err = rules.VerifyToken(c.Token, time.Now())
+// userOfToken returns the user of the token in a credentials file, or "" if that does not work.
+func userOfToken(rules *access.Rules, path string) string {
+	if c, err := client.ReadCredentials(path); err == nil {
+		if p, err := rules.VerifyToken(c.Token, time.Now()); err == nil {
+			return p.User
+		}
 	}
-	return err == nil
+	return ""
 }

@@ -3,6 +3,7 @@ package server_test
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ func TestTheTokenOnAVolumeEndsWhenThatLeavesTheCluster(t *testing.T) {
 	all := []*config.Config{setupConfig(t, shopExport), setupConfig(t, shopExport), setupConfig(t, shopExport)}
 	var nodes []setupNode
 	for i, c := range all {
-		c.Node, c.BootstrapExpect, c.Join = fmt.Sprint("n", i+1), 3, []string{all[0].Gossip}
+		c.Node, c.BootstrapExpect, c.Join = fmt.Sprint("n", 3-i), 3, []string{all[0].Gossip}
 		nodes = append(nodes, beginSetup(t, c))
 	}
 	for _, n := range nodes {
@@ -38,32 +39,35 @@ func TestTheTokenOnAVolumeEndsWhenThatLeavesTheCluster(t *testing.T) {
 		})
 		require.NoError(t, err)
 	}
-	revoked := func(node string) func() bool {
+	revoked := func(users ...string) func() bool {
 		return func() bool {
 			a, err := conn.Access(ctx)
-			return err == nil && len(a.User(access.NodeUserPrefix+node).Tokens) == 0
+			return err == nil && !slices.ContainsFunc(users, func(u string) bool { return len(a.User(u).Tokens) > 0 })
 		}
 	}
 
 	giveToken("operator") // so a new volume gets no token that would replace the old one
+	giveToken(access.DevUser)
+	const ofN1 = access.NodeUserPrefix + "n1"
 	nodes[2].end()
-	require.False(t, revoked("n3")())
+	require.False(t, revoked(ofN1)() || revoked(access.DevUser)())
 	all[2].Data = t.TempDir()
 	replaced := beginSetup(t, all[2]).awaitReady()
-	require.Eventually(t, revoked("n3"), time.Minute, 20*time.Millisecond, "the volume was replaced")
+	require.Eventually(t, revoked(ofN1, access.DevUser), time.Minute, 20*time.Millisecond, "the volume was replaced")
 
-	giveToken(access.NodeUserPrefix + "n3")
+	giveToken(ofN1)
+	giveToken(access.DevUser)
 	replaced.end()
 	require.Eventually(t, func() bool {
 		info, _ := conn.Cluster(ctx)
 		for _, g := range info.Groups {
 			for _, m := range g.Members {
-				if m.Node == "n3" {
+				if m.Node == "n1" {
 					_, _ = conn.RemoveServer(ctx, m.ServerID) // the next round repeats it
 				}
 			}
 		}
-		return revoked("n3")()
+		return revoked(ofN1, access.DevUser)()
 	}, time.Minute, 50*time.Millisecond, "the node was removed")
-	require.False(t, revoked("n2")())
+	require.False(t, revoked(access.NodeUserPrefix+"n2")())
 }

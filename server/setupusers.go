@@ -239,7 +239,7 @@ func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *
 		}
 		return nil
 	}
-	if hasValidToken(rules, path) {
+	if userOfToken(rules, path) != "" {
 		return nil
 	}
 	token, secret := access.NewToken(user, time.Now(), time.Time{})
