@@ -88,6 +88,10 @@ func (s *setup) applyEdits(ctx context.Context, conn *client.Conn, earlier defin
 			maps.Copy(earlier, next.Entries) // no edit counts: a node that restarts late would undo newer changes
 		}
 	}
+	begun, err := s.recordNewQueues(ctx, conn)
+	if err != nil {
+		return err
+	}
 	result, applied, err := definitions.ApplyEdits(ctx, conn, s.file, earlier, next.Entries)
 	if err != nil {
 		return err
@@ -95,8 +99,8 @@ func (s *setup) applyEdits(ctx context.Context, conn *client.Conn, earlier defin
 	s.logNotes(result.Notes)
 	updated := slices.DeleteFunc(slices.Clone(result.Changes), func(c definitions.Change) bool { return c.Action != definitions.Update })
 	s.log.Info("definitions applied", "file", s.path, "created", len(result.Changes)-len(updated), "updated", listChanges(updated))
-	if next.Matched {
-		return nil
+	if err := s.completeQueues(ctx, conn, begun); err != nil || next.Matched {
+		return err
 	}
 	next.Matched, next.Entries = s.warnOfDifferences(ctx, conn) && maps.Equal(applied, next.Entries), applied
 	return s.storeApplied(next)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/server/config"
 )
@@ -116,4 +118,44 @@ func TestAnEditThatIsUndoneAfterACrashGetsAWarning(t *testing.T) {
 
 	_, log := startWith(t, c, fmt.Sprintf(file, 5))
 	require.Contains(t, log, `differences="policy p`)
+}
+
+func TestAStartCompletesTheQueuesOfAnInterruptedOne(t *testing.T) {
+	t.Parallel()
+	const whole = `topics: [{name: t}]
+queues: [{name: fair, fair: true, tenants: {a: 3}}, {name: changed, fair: true, tenants: {a: 3}}]
+subscriptions: [{name: s, topic: t, labels: {team: shop}, dead-letter-to: fair}]`
+	const firstSteps = `queues: [{name: fair, fair: true}, {name: changed, fair: true, tenants: {a: 5}}]
+subscriptions: [{name: s, topic: t}]`
+	c := setupConfig(t, definitionsFile(t, whole))
+	undoLaterSteps := func(n setupNode) {
+		defer n.end()
+		conn, err := client.Dial(t.Context(), "ferry://"+c.Listen)
+		require.NoError(t, err)
+		defer conn.Close()
+		d, err := definitions.Read("file", []byte(firstSteps))
+		require.NoError(t, err)
+		_, err = definitions.Apply(t.Context(), conn, d, definitions.Options{})
+		require.NoError(t, err)
+	}
+	mark := filepath.Join(c.Data, "definitions-creating")
+	keepMark := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.MessageKey && a.Value.String() == "definitions applied" {
+			_ = os.Rename(mark, mark+".kept") // renaming it back fails otherwise
+		}
+		return a
+	}
+	s, err := server.Supervise(new(*c), slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: keepMark})), "test")
+	require.NoError(t, err)
+	n := setupNode{s, t}
+	t.Cleanup(n.end)
+	undoLaterSteps(n.awaitReady())
+	require.NoError(t, os.Rename(mark+".kept", mark))
+	require.NoError(t, os.Remove(filepath.Join(c.Data, "definitions-applied")))
+
+	n, log := startWith(t, c, whole)
+	require.Contains(t, log, `differences="queue changed"`)
+	undoLaterSteps(n)
+	_, log = startWith(t, c, whole)
+	require.Contains(t, log, "queue fair", "a complete queue keeps an operator's changes")
 }
