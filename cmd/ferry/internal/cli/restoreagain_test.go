@@ -6,10 +6,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -29,14 +31,20 @@ func (c watchedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// beginRestore creates the queues of a backup, and is interrupted at a write. It reports whether it was done before.
-func (x exchangeRig) beginRestore(file string, writes int32) bool {
+func (x exchangeRig) planRestore(file, pattern string, note func(string, ...any)) *restore.Restore {
 	data, err := os.ReadFile(file)
 	require.NoError(x.t, err)
 	archive, err := backup.OpenArchive(bytes.NewReader(data), int64(len(data)))
 	require.NoError(x.t, err)
-	r, err := restore.Plan(restore.Options{Backup: archive, Pattern: "*", Timeout: time.Minute, Note: x.t.Errorf})
+	r, err := restore.Plan(restore.Options{Backup: archive, Pattern: pattern, Timeout: time.Minute, Note: note,
+		Progress: func(_, _ uint64) {}, Unavailable: func(err error) bool { return exitCode(err) == ExitUnavailable }})
 	require.NoError(x.t, err)
+	return r
+}
+
+// beginRestore creates the queues of a backup, and is interrupted at a write. It reports whether it was done before.
+func (x exchangeRig) beginRestore(file string, writes int32) bool {
+	r := x.planRestore(file, "*", x.t.Errorf)
 	ctx, interrupt := context.WithCancel(x.t.Context())
 	defer interrupt()
 	var left atomic.Int32
@@ -50,7 +58,7 @@ func (x exchangeRig) beginRestore(file string, writes int32) bool {
 	}))
 	defer conn.Close()
 	left.Store(writes)
-	if err = r.Create(ctx, conn); ctx.Err() == nil {
+	if err := r.Create(ctx, conn); ctx.Err() == nil {
 		require.NoError(x.t, err)
 	}
 	return ctx.Err() == nil
@@ -75,4 +83,47 @@ func TestARepeatedRestoreCompletesWhatItHasCreated(t *testing.T) {
 	require.True(t, x.beginRestore(file, -1))
 	changed := x.ok("exchange unbind second q --key b", "exchange bindings")
 	require.Equal(t, changed, x.ok(again, "exchange bindings"), "a complete queue keeps an operator's changes")
+}
+
+func TestARestoreThatIsInterruptedInItsCleanupPublishesNothingAgain(t *testing.T) {
+	t.Parallel()
+	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "backup")
+	x.ok("shard create one b", "shard create two c", "queue create a", "queue create b", "queue create c",
+		"publish a x", "publish b x", "publish c x", "backup create "+file)
+	count := func() (progress, messages int) {
+		for q, err := range x.node.Conn.Queues(t.Context(), "") {
+			assert.NoError(t, err)
+			if !strings.Contains(q.Name, "restore.") {
+				messages += int(q.Ready)
+			} else if q.DeadLetter != "" {
+				progress++
+			}
+		}
+		return progress, messages
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var cleansUp atomic.Bool
+	conn := x.node.Connect(client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return watchedConn{c, func() {
+			if !cleansUp.Load() {
+				return
+			}
+			if progress, _ := count(); progress < 3 {
+				cleansUp.Store(false)
+				interrupt()
+			}
+		}}, err
+	}))
+	r := x.planRestore(file, ">", t.Logf)
+	require.NoError(t, r.Create(ctx, conn))
+	require.NoError(t, r.Publish(ctx))
+	cleansUp.Store(true)
+	assert.ErrorContains(t, r.Finish(ctx), "run the same command again")
+	_ = conn.Close()
+
+	require.NotContains(t, x.ok("backup restore "+file+" --queues >", "export"), "restore.")
+	_, messages := count()
+	require.Equal(t, 6, messages)
 }

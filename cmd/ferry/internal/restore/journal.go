@@ -40,7 +40,11 @@ type journal struct {
 
 	created    resources // the queues, which get their expiry at the very end
 	incomplete resources // may still lack options, bindings or schedules
+
+	published bool // all messages are handled, and the other progress queues may be gone
 }
+
+const publishedLabel = "published"
 
 func (j *journal) sets() map[string]resources {
 	return map[string]resources{"created": j.created, "incomplete": j.incomplete}
@@ -65,7 +69,7 @@ func (r *Restore) readJournal(ctx context.Context) (*journal, error) {
 	if errors.Is(err, client.ErrNotFound) || isRefusal(err) {
 		return j, nil
 	}
-	j.exists = true
+	j.exists, j.published = true, labels[publishedLabel] != ""
 	for label, set := range j.sets() {
 		bits, ok := new(big.Int).SetString(labels[label], big.MaxBase)
 		for i, x := range j.all {
@@ -83,6 +87,9 @@ func (j *journal) write(ctx context.Context, conn *client.Conn) error {
 	}
 	j.exists = true
 	labels := map[string]string{}
+	if j.published {
+		labels[publishedLabel] = "true"
+	}
 	for label, set := range j.sets() {
 		var bits big.Int
 		for i, x := range j.all {

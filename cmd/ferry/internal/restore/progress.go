@@ -92,8 +92,44 @@ func (p progressQueue) create(ctx context.Context, conn *client.Conn) error {
 // delete deletes the queue, and releases its name.
 func (p progressQueue) delete(ctx context.Context, conn *client.Conn) error {
 	err := conn.DeleteQueue(ctx, p.name)
-	if err == nil && p.assignTo != "" {
+	wasGone := errors.Is(err, client.ErrNotFound)
+	if (err == nil || wasGone) && p.assignTo != "" {
 		_, err = conn.UnassignNames(ctx, p.assignTo, p.name)
 	}
+	if wasGone { // an interrupted restore may have released the name too
+		return nil
+	}
 	return err
+}
+
+// deleteProgress deletes the progress queues. That of the journal is the last one, and says until then that the
+// others are not needed.
+func (r *Restore) deleteProgress(ctx context.Context) error {
+	j := r.journal
+	var used []progressQueue
+	for _, x := range r.runs {
+		if x.progress == j.queue {
+			j.exists = true
+		} else {
+			used = append(used, x.progress)
+		}
+	}
+	if len(used) > 1 || (len(used) == 1 && j.exists) {
+		j.published = true
+		if err := j.write(ctx, r.conn); err != nil && !isRefusal(err) {
+			return err
+		}
+	}
+	if j.exists {
+		used = append(used, j.queue)
+	}
+	for _, p := range used {
+		if err := p.delete(ctx, r.conn); err != nil {
+			r.o.Note("All messages were handled, but the queue %s could not be deleted: %v", p.name, err)
+			if p != j.queue && j.exists && !isRefusal(err) {
+				return err
+			}
+		}
+	}
+	return nil
 }

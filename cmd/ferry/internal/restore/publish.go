@@ -26,6 +26,10 @@ type run struct {
 
 // Publish publishes all messages that no earlier restore has published.
 func (r *Restore) Publish(ctx context.Context) (err error) {
+	if r.journal.published {
+		(&run{Restore: r, progress: r.journal.queue, queues: r.queues}).resume(position{done: true})
+		return nil
+	}
 	for _, x := range r.runs {
 		if err = x.progress.create(ctx, r.conn); err == nil {
 			err = x.steps(ctx)
