@@ -30,6 +30,7 @@ var nodeStates = map[health.State]State{
 	health.Healthy:     {"answers", Good},
 	health.Unhealthy:   {"not in step", Blocked},
 	health.NoLeader:    {"has no leader", Blocked},
+	health.NoCommits:   {"commits nothing", Urgent},
 	health.DiskFull:    {"disk full", Urgent},
 	health.Unreachable: {"does not answer", Urgent},
 }

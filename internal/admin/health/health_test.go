@@ -84,9 +84,9 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 		"outdated": {nodes: "L+-", change: func(c *Cluster) { c.Warnings = []client.NodeWarning{{Node: "n1", Kind: WarningOutdated}} },
 			kinds: "critical unreachable", says: "Keep its data directory", never: "cluster remove|Start it", last: Unreachable},
 		"wrong MTU": {nodes: "+L+", change: func(c *Cluster) { c.Groups[0].Warnings = []string{WarningNotCommitting} },
-			kinds: "critical not_committing", says: "MTU.*stop n2.*no writes", never: "healthy|may fail", last: Healthy},
+			kinds: "critical not_committing", says: "MTU.*stop n2.*no writes", never: "healthy|may fail", last: NoCommits},
 		"wrong MTU of two": {nodes: "L+", change: func(c *Cluster) { c.Groups[0].Warnings = []string{WarningNotCommitting} },
-			kinds: "critical not_committing, notice few_replicas", says: "MTU", never: "stop n1", last: Healthy},
+			kinds: "critical not_committing, notice few_replicas", says: "MTU", never: "stop n1", last: NoCommits},
 		"no commits for a full disk": {nodes: "L-~", change: func(c *Cluster) {
 			c.Groups[0].Members[2].Unfit, c.Groups[0].Warnings = "paused", []string{WarningNotCommitting}
 		}, kinds: "critical unreachable, critical unfit", never: "MTU", last: Unhealthy},

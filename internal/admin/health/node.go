@@ -20,8 +20,9 @@ const (
 	Healthy     State = "healthy"
 	Unreachable State = "unreachable"
 	DiskFull    State = "disk full"
-	Unhealthy   State = "unhealthy" // a replica is lost, unfit or not in step
-	NoLeader    State = "no leader" // in any of its shards
+	Unhealthy   State = "unhealthy"  // a replica is lost, unfit or not in step
+	NoLeader    State = "no leader"  // in any of its shards
+	NoCommits   State = "no commits" // in one of its shards
 )
 
 // Node is a node with its replicas. In a cluster without shards, a node that is being replaced appears
@@ -112,6 +113,8 @@ func (n Node) State() State {
 		return DiskFull
 	case n.has(replica.isLost), n.has(replica.isUnfit), n.has(replica.fails):
 		return Unhealthy
+	case n.has(func(r replica) bool { return r.shard.CommitsNothing() }):
+		return NoCommits
 	case len(n.replicas) > 0 && !n.has(replica.isLed):
 		return NoLeader
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -102,14 +103,16 @@ func problemsOf(info client.ClusterInfo) (problems []string) {
 		if len(g.Held) > 0 {
 			problems = append(problems, "Queue "+visible.Line(vhost.Title(g.Held[0].Name, g.Held[0].AMQPName))+" is held. See `ferry cluster status`.")
 		}
-		if len(g.Alarms) == 0 {
-			continue
-		}
 		who := "The cluster"
 		if g.Shard != "" {
 			who = "Shard " + g.Shard
 		}
-		problems = append(problems, fmt.Sprintf("%s refuses messages. Alarms: %s.", who, strings.Join(g.Alarms, ", ")))
+		if slices.Contains(g.Warnings, health.WarningNotCommitting) {
+			problems = append(problems, who+" commits nothing. See `ferry cluster status`.")
+		}
+		if len(g.Alarms) > 0 {
+			problems = append(problems, fmt.Sprintf("%s refuses messages. Alarms: %s.", who, strings.Join(g.Alarms, ", ")))
+		}
 	}
 	return problems
 }

@@ -165,6 +165,8 @@ func TestANodeIsHealthyIfAllItsReplicasAre(t *testing.T) {
 	}}
 	require.Equal(t, []view.TopNode{{Name: "a", Healthy: true, Leads: 2}, {Name: "b"}}, nodesOf(info))
 	require.Equal(t, []string{"Shard web refuses messages. Alarms: disk."}, problemsOf(info))
+	info.Groups[0].Warnings = []string{"not_committing"}
+	require.Contains(t, problemsOf(info)[0], "commits nothing")
 	info.Usage = []client.NodeUsage{{Node: "a", DiskFull: true}, {Node: "c"}}
 	require.Equal(t, []view.TopNode{{Name: "a", Leads: 2}, {Name: "b"}, {Name: "c", Healthy: true}}, nodesOf(info))
 }
