@@ -4,7 +4,7 @@
 #
 #   passwords-first  the order of the guide
 #   tls-first        the cluster has no users when it gets its certificates
-#   closed           the container has a password from its first start
+#   closed           the container has a password from its first start, and all volumes are where RabbitMQ has them
 set -eu
 if [ $# = 0 ]; then
 	printf '%s\n' passwords-first tls-first closed | xargs -n 1 -P 3 timeout --foreground 600 "$0"
@@ -46,7 +46,7 @@ fail() { echo "$target: $*" && exit 1; }
 section() {
 	echo "== $1"
 	commands=$(awk -v heading="# $1" '/^#/ { here = index($0, heading) } /^```/ { code = /sh/; next } here && code' \
-		"$source/docs/operations/growing.md" | sed "s|\\bmq|$mq|g; s|ferrymq:local|${2:-} $image|")
+		"$source/docs/operations/growing.md" | sed "$paths s|\\bmq|$mq|g; s|ferrymq:local|${2:-} $image|")
 	[ -n "$commands" ] || fail "the guide lacks this section"
 	eval "$commands"
 }
@@ -95,7 +95,8 @@ refuses() {
 	grep -E "$2" error || fail "$1: $(cat error)"
 }
 
-options=
+options='' paths=''
+[ "$1" != closed ] || paths='s|:/data |:/var/lib/rabbitmq |; s|/data/|/var/lib/rabbitmq/ferrymq/|;'
 [ "$1" != closed ] || options='-e FERRY_USER=app -e FERRY_PASSWORD=change-me'
 section 'From one container' "$options"
 program run amqp

@@ -48,7 +48,7 @@ func (a *app) container() *cobra.Command {
 	return &cobra.Command{Use: "container", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
 		c := a.dev()
 		ofServer := []string{"FERRY_CONFIG", "FERRY_ADVERTISE", "FERRY_JOIN", "FERRY_BOOTSTRAP_EXPECT", "FERRY_SECURE", "FERRY_CLUSTER_KEY_FILE"}
-		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || hasNodeData(a.env(dataVariable, "")) {
+		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || hasNodeData(a.serverDir(a.env(dataVariable, ""))) {
 			c = a.server()
 		}
 		return c.RunE(cmd, nil)
@@ -66,12 +66,23 @@ func devDir(data string) string {
 	return keptDir(os.DirFS("/"))
 }
 
+// serverDir returns the directory of a server that is given data. A new one chooses its volume as `ferry dev` does.
+func (a *app) serverDir(data string) string {
+	if !a.inContainer() || hasNodeData(data) {
+		return data
+	}
+	return devDir(data)
+}
+
 // useDataOfDev lets a server go on with the node that `ferry dev` has left in the volume. The data is not
 // moved, so an interrupted start changes nothing.
 func (a *app) useDataOfDev(c *config.Config) error {
 	dir := devDir(c.Data)
 	data := filepath.Join(dir, "n1")
+	c.Data = a.serverDir(c.Data)
 	switch {
+	case !hasNodeData(data) && !hasNodeData(c.Data) && hasNodeData(filepath.Join(dir, "ferrymq", "n1")):
+		return fmt.Errorf("%s/ferrymq has the messages and users of a single container: mount the volume where it was before, such as /var/lib/rabbitmq", dir)
 	case !hasNodeData(data):
 		return nil
 	case hasNodeData(c.Data):
@@ -105,10 +116,11 @@ func (a *app) checkDataOfServer(dir string) error {
 
 // nodeData returns the default of --data for the tools that read the directory of a node.
 func (a *app) nodeData() string {
-	if a.inContainer() && pathExists(a.containerData(), "n1") && !hasNodeData(a.env(dataVariable, "")) {
+	data := a.serverDir(a.env(dataVariable, config.Default().Data))
+	if a.inContainer() && pathExists(a.containerData(), "n1") && !hasNodeData(data) {
 		return filepath.Join(a.containerData(), "n1")
 	}
-	return a.env(dataVariable, config.Default().Data)
+	return data
 }
 
 // localCredentials returns the file with which commands log in to the closed node of their

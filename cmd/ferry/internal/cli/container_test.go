@@ -82,6 +82,7 @@ func TestServerGoesOnWithTheDataOfASingleContainer(t *testing.T) {
 		{"", "n2", `data: VOLUME\n`, "^$"},
 		{"n1/identity.json identity.json", "a", `data: VOLUME\n`, "Warning.*FERRY_DATA=VOLUME/n1 "},
 		{"n1/identity.json", "n2", "^$", `VOLUME/n1 has .* but this node is n2`},
+		{"ferrymq/n1/identity.json", "n1", "^$", "mount the volume where it was before"},
 		{"n1/identity.json n2/identity.json", "n1", "^$", "VOLUME has the data of several nodes"},
 	} {
 		env := volumeWith(t, c.files, "FERRY_NODE", c.node, "FERRY_LISTEN", "", "FERRY_GOSSIP", "", "FERRY_BOOTSTRAP_EXPECT", "1")
@@ -122,4 +123,5 @@ func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
 		}
 		require.Equal(t, c.want, keptDir(fstest.MapFS{"proc/self/mountinfo": {Data: []byte(mounts)}, (c.existing + "/n1")[1:]: {}}), c)
 	}
+	require.Equal(t, old+"/ferrymq", keptDir(fstest.MapFS{old[1:] + "/ferrymq/group-0": {}}), "the data of a server")
 }

@@ -80,7 +80,12 @@ func keptDir(root fs.FS) string {
 		if volume != imageData {
 			dir += "/ferrymq"
 		}
-		if _, err := fs.Stat(root, path.Join(dir[1:], "n1")); err == nil {
+		has := func(name string) bool {
+			_, err := fs.Stat(root, path.Join(dir[1:], name))
+			return err == nil
+		}
+		// A server in imageData must not hide the data of dev in another volume.
+		if has("n1") || (volume != imageData && has("group-0")) {
 			return dir
 		}
 		if lasts[volume] {
