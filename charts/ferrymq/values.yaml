@@ -5,6 +5,7 @@ image:
   repository: ferrymq
   tag: local
   pullPolicy: IfNotPresent
+# global.imagePullSecrets are added to these. A global registry is not used: name yours in image.repository.
 imagePullSecrets: []
 
 # 1, or 3 to 9. If you lower it, a job first drains and removes the last nodes.
@@ -13,7 +14,7 @@ replicas: 3
 # For a laptop: pods may share a machine, and request little CPU and memory.
 singleMachine: false
 
-# Kubernetes does not let an upgrade change these.
+# Kubernetes does not let an upgrade change these. README.md has the steps to a larger volume.
 persistence:
   size: 10Gi
   storageClass: "" # empty: the default class
@@ -30,6 +31,11 @@ machineVersion: 0
 # Further flags of `ferry server`, such as --log-format=json, and further variables.
 extraArgs: []
 extraEnv: []
+# Further volumes of the nodes.
+extraVolumes: []
+extraVolumeMounts: []
+# Further objects of the release, as maps or texts. They are rendered as templates.
+extraObjects: []
 
 auth:
   # The administrator. Each upgrade applies a password that you have given or changed.
@@ -58,12 +64,31 @@ definitions: ""
 # Or a secret of yours, with that text under the key "definitions".
 existingDefinitionsSecret: ""
 
+backup:
+  # A volume claim of yours for the files.
+  existingClaim: ""
+  schedule: "" # such as "0 3 * * *"; empty: no backups
+  keep: 7 # older files of this release are deleted
+  # Only for an install: a file of that volume, and then flags of `ferry backup restore`.
+  restore: []
+
 service:
   type: ClusterIP
   annotations: {}
+  nodePorts: {} # such as {amqp: 30672, api: 31672}
 
-# The first two need the Prometheus Operator. The labels are those that Prometheus or Grafana selects.
+# For the console, SQS and HTTP. AMQP cannot pass an ingress.
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  annotations: {}
+  tlsSecret: "" # the certificate of the host
+
 metrics:
+  # Adds the read-only user prometheus, as serviceMonitor also does.
+  enabled: false
+  # The next two need the Prometheus Operator. The labels are those that Prometheus or Grafana selects.
   serviceMonitor:
     enabled: false
     labels: {}
@@ -75,7 +100,7 @@ metrics:
     labels:
       grafana_dashboard: "1"
 
-# Replaces the rule that each node needs a machine of its own.
+# Replaces the rule that each node needs a machine of its own. Separate machines are then only preferred.
 affinity: {}
 
 # These apply to the pods of nodes and of jobs.
@@ -93,5 +118,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# Replaces "ferrymq" in names and selectors. Set it before the install, because selectors cannot change.
+nameOverride: ""
 # Replaces the name of the objects, which is RELEASE-ferrymq.
 fullnameOverride: ""

@@ -1,5 +1,7 @@
 # shellcheck shell=sh
-# Runs before and after Helm changes the objects: job.sh shrink|setup. Every step can be repeated.
+# The jobs of the chart: job.sh shrink|init|setup|backup|restore.
+# The first three run before, while and after Helm changes the objects. setup repeats init, because Helm
+# reports only the failure of a hook. Both may run at the same time.
 # SURPLUS has the names of the nodes that the value replicas leaves out.
 set -eu
 
@@ -57,6 +59,13 @@ is_generated() {
 	[ -e "$1.generated" ] && [ "$(sha256sum <"$1" | cut -d ' ' -f 1)" = "$(cat "$1.generated")" ]
 }
 
+# is_rolled_back FILE: reports whether a rollback has brought back the generated password in the file.
+is_rolled_back() {
+	[ -e "$1.rollback" ] && [ "$(cat "$1.rollback")" = "$REVISION $(cat "$1.generated")" ]
+}
+
+has_user() { retry ferry user list -o json | grep -qF "{\"name\":\"$1\","; }
+
 set_password() { ferry user password "$1" --login "$2" <"$3"; }
 
 # ensure_user USER LOGIN FILE RIGHT...: adds a user, and gives it the password in the file. A password
@@ -64,14 +73,49 @@ set_password() { ferry user password "$1" --login "$2" <"$3"; }
 ensure_user() {
 	user=$1 name=$2 file=$3
 	shift 3
-	is_refused "$name" "$file" || return 0
 	users=$(retry ferry user list -o json)
-	if is_generated "$file" && echo "$users" | grep -qE "\"logins\":\[[^]]*\"$name\""; then
+	is_refused "$name" "$file" || return 0
+	if is_generated "$file" && ! is_rolled_back "$file" && echo "$users" | grep -qE "\"logins\":\[[^]]*\"$name\""; then
 		echo "warning: $name keeps its password, which is not the generated one in the secret: set auth.password to change it"
 		return
 	fi
-	echo "$users" | grep -qF "{\"name\":\"$user\"," || retry ferry user add "$user" --no-token "$@"
+	has_user "$user" || retry ferry user add "$user" --no-token "$@" || has_user "$user"
 	retry set_password "$user" "$name" "$file"
+}
+
+# changes USER PATTERN: reports whether $plan has such a line for the user.
+changes() { printf '%s\n' "$plan" | sed -n "/^~ user $1\$/,/^[^ ]/p" | grep -qE "^ +($2)"; }
+
+# Applies the definitions, unless they would break a login of the chart.
+apply_definitions() {
+	plan=$(retry ferry apply /setup/definitions --update-users --dry-run 2>&1) || [ $? = 15 ] || fail "$plan"
+	if changes helm 'password:|admin: true'; then
+		fail "the definitions would lock out helm, the user of the jobs: take it out of them"
+	fi
+	if [ -e /setup/prometheus.password ] && changes prometheus 'password:|look: \[>\]'; then
+		fail "the definitions would lock out prometheus, the user for metrics: take it out of them"
+	fi
+	if changes "$ADMIN_USER" 'password:|admin: true' && ! is_refused "$ADMIN_LOGIN" /setup/password; then
+		fail "the definitions would lock out $ADMIN_LOGIN, the administrator: set auth.username to a name that they do not have"
+	fi
+	await 10 retry ferry apply /setup/definitions --update-users # the other job may get in its way
+}
+
+await_login() {
+	await 270 ferry whoami >/dev/null ||
+		fail "cannot log in as helm: check that the pods are ready, and that helm.password is the one of the first start"
+}
+
+set_up() {
+	await_login
+	# Helm does not delete the job init of a failed upgrade.
+	if [ "$(cat /setup/revision)" != "$REVISION" ]; then
+		echo "another revision has replaced this one"
+		exit
+	fi
+	ensure_user "$ADMIN_USER" "$ADMIN_LOGIN" /setup/password --admin
+	[ ! -e /setup/prometheus.password ] || ensure_user prometheus prometheus /setup/prometheus.password --look '>'
+	[ ! -e /setup/definitions ] || apply_definitions
 }
 
 case $1 in
@@ -85,24 +129,33 @@ shrink)
 		fail "the cluster has no leader or does not answer, so its nodes cannot be removed: repair it before you lower replicas, and change TLS in an upgrade of its own"
 	fi
 	;;
+init)
+	set_up
+	;;
 setup)
-	await 270 ferry whoami >/dev/null ||
-		fail "cannot log in as helm: check that the pods are ready, and that helm.password is the one of the first start"
-	ensure_user "$ADMIN_USER" "$ADMIN_LOGIN" /setup/password --admin
-	if [ -e /setup/prometheus.password ]; then
-		ensure_user prometheus prometheus /setup/prometheus.password --look '>'
-	fi
-	if [ -e /setup/definitions ]; then
-		worked=true
-		! is_refused "$ADMIN_LOGIN" /setup/password || worked=false
-		retry ferry apply /setup/definitions --update-users
-		if $worked && is_refused "$ADMIN_LOGIN" /setup/password; then
-			fail "the definitions have replaced the password of $ADMIN_LOGIN: set auth.username to a name that they do not have"
-		fi
-	fi
+	set_up
 	# This removes the nodes that were down before. A node that still runs after this time
 	# belongs to a later upgrade.
 	await 60 no_surplus_runs || fail "more nodes run than the value replicas says: repeat the upgrade"
 	shrink
+	;;
+backup)
+	cd /backups
+	own="$PREFIX-????-??-??T??????Z.ferry"
+	find . -maxdepth 1 -name "$own.*.tmp" -mmin +60 -exec rm {} + # left by killed jobs
+	retry ferry backup create "$PREFIX-$(date -u +%Y-%m-%dT%H%M%SZ).ferry"
+	find . -maxdepth 1 -name "$own" | sort -r | tail -n "+$((KEEP + 1))" | xargs -r rm
+	;;
+restore)
+	shift
+	cd /backups
+	[ -f "$1" ] || fail "there is no backup $1. The volume has: $(ls)"
+	await_login
+	for i in $(seq 0 $((REPLICAS - 1))); do
+		await 270 wget -Y off -qO /dev/null "http://$PREFIX-$i.$DOMAIN:7702/readyz?voter" || fail "$PREFIX-$i is not ready"
+	done
+	ferry backup restore "$@"
+	retry ferry whoami >/dev/null ||
+		fail "the backup is restored, but its users lack this helm.password: see \"Lost secrets\" in the chart's README"
 	;;
 esac

@@ -18,6 +18,17 @@ if [ ! -e /run/ferry/was-ready ]; then
 	) &
 fi
 
+# A recovery needs a stopped node. So the operator writes the names of the lost nodes to this file, and
+# ends the container. A node whose recovery is refused starts as it was.
+if [ -e /run/ferry/recover ]; then
+	lost=$(cat /run/ferry/recover)
+	rm /run/ferry/recover
+	ferry cluster recover --force --lost="$lost" || echo "the recovery has failed"
+fi
+
+# A label may have dots, but the name of a zone may not.
+FERRY_ZONE=$(echo "${FERRY_ZONE:-}" | tr . _)
+
 # Further pods only join. Otherwise three new ones could form a second cluster while the others are down.
 if [ "${POD##*-}" -lt "$FOUNDERS" ]; then
 	export FERRY_BOOTSTRAP_EXPECT="$FOUNDERS"

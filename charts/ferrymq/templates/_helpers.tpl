@@ -1,6 +1,12 @@
+{{/* Not .Chart.Name, which an alias changes: the selector of a StatefulSet must stay the same. */}}
+{{- define "ferrymq.app" -}}
+{{ .Values.nameOverride | default "ferrymq" }}
+{{- end -}}
+
 {{/* The name of a StatefulSet has at most 52 characters. */}}
 {{- define "ferrymq.name" -}}
-{{- $name := contains "ferrymq" .Release.Name | ternary .Release.Name (printf "%s-ferrymq" .Release.Name) -}}
+{{- $app := include "ferrymq.app" . -}}
+{{- $name := contains $app .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $app) -}}
 {{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
@@ -46,7 +52,7 @@
 {{- end -}}
 
 {{- define "ferrymq.releaseLabels" -}}
-app.kubernetes.io/name: ferrymq
+app.kubernetes.io/name: {{ include "ferrymq.app" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
@@ -67,7 +73,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 enableServiceLinks: false # they could add variables that begin with FERRY_
 automountServiceAccountToken: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- $secrets := .Values.imagePullSecrets | default list }}
+{{- range (.Values.global).imagePullSecrets }}
+{{- $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) }}
+{{- end }}
+{{- with $secrets }}
+imagePullSecrets: {{- uniq . | toYaml | nindent 2 }}
+{{- end }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $key }}
 {{ $key }}: {{- toYaml . | nindent 2 }}
 {{- end }}

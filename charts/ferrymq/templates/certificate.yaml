@@ -17,9 +17,11 @@ spec:
   usages: [digital signature, server auth, client auth]
   dnsNames:
     - "*.{{ include "ferrymq.domain" . }}"
+    - "*.{{ include "ferrymq.domain" . }}.cluster.local"
     - {{ $name }}
     - {{ $name }}.{{ .Release.Namespace }}
     - {{ $name }}.{{ .Release.Namespace }}.svc
+    - {{ $name }}.{{ .Release.Namespace }}.svc.cluster.local
     {{- range .Values.tls.dnsNames }}
     - {{ quote . }}
     {{- end }}

@@ -7,6 +7,16 @@
 {{- end }}
 {{- if not .Values.auth.existingSecret }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- $password := $old.password }}
+{{- /* password.generated has the hash of a generated password. Only a rollback replaces another password with it. */}}
+{{- $generated := get $old "password.generated" }}
+{{- if .Values.auth.password }}
+{{- $password = b64enc .Values.auth.password }}
+{{- $generated = "" }}
+{{- else if not $password }}
+{{- $password = randAlphaNum 24 | b64enc }}
+{{- $generated = b64dec $password | sha256sum | b64enc }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret
@@ -17,18 +27,22 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
 data:
-  {{- /* password.generated has the hash of a generated password. The job never replaces another password with it. */}}
-  {{- if .Values.auth.password }}
-  password: {{ b64enc .Values.auth.password | quote }}
-  password.generated: ""
-  {{- else if $old.password }}
-  password: {{ quote $old.password }}
-  password.generated: {{ get $old "password.generated" | quote }}
-  {{- else }}
-  {{- $password := randAlphaNum 24 }}
-  password: {{ b64enc $password | quote }}
-  password.generated: {{ sha256sum $password | b64enc | quote }}
-  {{- end }}
+  password: {{ quote $password }}
+  password.generated: {{ quote $generated }}
+---
+# A rollback repeats the jobs of an earlier revision. This secret tells them to apply its password in any case.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-rollback
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "ferrymq.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation
+    argocd.argoproj.io/hook: Skip
+data:
+  target: {{ printf "%d %s" .Release.Revision (b64dec $generated) | b64enc | quote }}
 {{- end }}
 {{- if not .Values.auth.existingKeysSecret }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace (include "ferrymq.keysSecret" .)).data | default dict }}
@@ -59,6 +73,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "ferrymq.labels" . | nindent 4 }}
 data:
+  revision: {{ toString .Release.Revision | b64enc | quote }}
   helm.username: {{ b64enc "helm" }}
   prometheus.username: {{ b64enc "prometheus" }}
   {{- with .Values.definitions }}

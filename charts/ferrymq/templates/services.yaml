@@ -1,3 +1,7 @@
+{{- $nodePorts := .Values.service.nodePorts | default dict }}
+{{- if and (or $nodePorts.amqp $nodePorts.api) (eq .Values.service.type "ClusterIP") }}
+{{- fail "service.nodePorts needs the service.type NodePort or LoadBalancer" }}
+{{- end -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,8 +15,8 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "ferrymq.nodeLabels" . | nindent 4 }}
   ports:
-    - {name: amqp, port: 5672, targetPort: amqp}
-    - {name: api, port: 15672, targetPort: api}
+    - {name: amqp, port: 5672, targetPort: amqp{{ with $nodePorts.amqp }}, nodePort: {{ . }}{{ end }}}
+    - {name: api, port: 15672, targetPort: api{{ with $nodePorts.api }}, nodePort: {{ . }}{{ end }}}
 ---
 apiVersion: v1
 kind: Service

@@ -24,15 +24,17 @@ spec:
       {{- end }}
     spec:
       {{- include "ferrymq.pod" . | nindent 6 }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "ferrymq.nodeLabels" . | fromYaml)) }}
       {{- if .Values.affinity }}
-      affinity: {{- toYaml .Values.affinity | nindent 8 }}
+      {{- $affinity := deepCopy .Values.affinity }}
+      {{- $anti := $affinity.podAntiAffinity | default dict }}
+      {{- $key := "preferredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $_ := set $anti $key (append (get $anti $key | default list) (dict "weight" 100 "podAffinityTerm" $apart)) }}
+      affinity: {{- set $affinity "podAntiAffinity" $anti | toYaml | nindent 8 }}
       {{- else if not .Values.singleMachine }}
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "ferrymq.nodeLabels" . | nindent 18 }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $apart | toYaml | nindent 12 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -118,6 +120,9 @@ spec:
             {{- if $tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: run
           emptyDir: {}
@@ -127,6 +132,9 @@ spec:
         {{- if $tls }}
         - name: tls
           secret: {secretName: {{ $tls }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

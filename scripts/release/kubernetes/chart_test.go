@@ -17,6 +17,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -80,6 +81,11 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"tls.enabled=true":   "enabled",
 		"auth.username=helm": "username",
 
+		"ingress.enabled=true":         "ingress.host",
+		"service.nodePorts.amqp=30672": "service.type",
+		"backup.schedule=@daily":       "backup.existingClaim",
+		"backup.keep=0":                "keep",
+
 		"auth.password=a,auth.existingSecret=b":     "only one",
 		"tls.existingSecret=a,tls.issuerRef.name=b": "only one",
 		"definitions=a,existingDefinitionsSecret=b": "only one",
@@ -104,6 +110,79 @@ func TestServicesSelectNodesAndNoJob(t *testing.T) {
 			assert.False(t, selector.Matches(labels.Set(job.Spec.Template.Labels)), job.Name)
 		}
 	}
+}
+
+// helm upgrade --reuse-values does not add the defaults of new values.
+func TestValuesOfTheFirstChartKeepSelectorImageAndAffinity(t *testing.T) {
+	set := one[*apps.StatefulSet](t, render(t, "--set=backup=null,ingress=null,service.nodePorts=null,nameOverride=null,global.imageRegistry=other"))
+	selector := &meta.LabelSelector{MatchLabels: map[string]string{
+		"app.kubernetes.io/name": "ferrymq", "app.kubernetes.io/instance": "mq", "app.kubernetes.io/component": "node",
+	}}
+	assert.Equal(t, selector, set.Spec.Selector)
+	assert.Equal(t, "ferrymq:local", set.Spec.Template.Spec.Containers[0].Image)
+	assert.Equal(t, []core.PodAffinityTerm{{TopologyKey: core.LabelHostname, LabelSelector: selector}},
+		set.Spec.Template.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
+}
+
+func TestSpreadingIsPreferredBesideAGivenAffinity(t *testing.T) {
+	set := one[*apps.StatefulSet](t, render(t, "--values=testdata/other-values.yaml", valuesFile(t,
+		"affinity: {podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {topologyKey: rack}}]}}")))
+	affinity := set.Spec.Template.Spec.Affinity
+	assert.NotNil(t, affinity.NodeAffinity)
+	assert.Equal(t, &core.PodAntiAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []core.WeightedPodAffinityTerm{
+		{Weight: 1, PodAffinityTerm: core.PodAffinityTerm{TopologyKey: "rack"}},
+		{Weight: 100, PodAffinityTerm: core.PodAffinityTerm{TopologyKey: core.LabelHostname, LabelSelector: set.Spec.Selector}},
+	}}, affinity.PodAntiAffinity)
+}
+
+func TestAliasesWithNamesSelectTheirOwnPods(t *testing.T) {
+	parent := t.TempDir()
+	require.NoError(t, os.CopyFS(parent+"/charts/ferrymq", os.DirFS(chart)))
+	require.NoError(t, os.WriteFile(parent+"/Chart.yaml", []byte(`{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [
+  {name: ferrymq, version: ">0.0.0-0", alias: events}, {name: ferrymq, version: ">0.0.0-0", alias: tasks}]}`), 0o600))
+	out, err := helm(t, "template", "shop", parent, "--set=events.nameOverride=events")
+	require.NoError(t, err)
+	objects := checked(t, out)
+	var names []string
+	for _, set := range all[*apps.StatefulSet](objects) {
+		names = append(names, set.Name)
+		for _, service := range all[*core.Service](objects) {
+			selects := labels.SelectorFromSet(service.Spec.Selector).Matches(labels.Set(set.Spec.Template.Labels))
+			assert.Equal(t, strings.HasPrefix(service.Name, set.Name), selects, service.Name)
+		}
+	}
+	assert.ElementsMatch(t, []string{"shop-events", "shop-ferrymq"}, names)
+}
+
+func TestExtraVolumesObjectsAndPullSecretsAreAdded(t *testing.T) {
+	objects := render(t, "--values=testdata/other-values.yaml")
+	pod := one[*apps.StatefulSet](t, objects).Spec.Template.Spec
+	assert.Equal(t, "scratch", pod.Volumes[len(pod.Volumes)-1].Name)
+	assert.Contains(t, pod.Containers[0].VolumeMounts, core.VolumeMount{Name: "scratch", MountPath: "/scratch"})
+	assert.Equal(t, []core.LocalObjectReference{{Name: "registry"}, {Name: "text"}, {Name: "map"}}, pod.ImagePullSecrets)
+	for _, job := range all[*batch.Job](objects) {
+		assert.Equal(t, pod.ImagePullSecrets, job.Spec.Template.Spec.ImagePullSecrets)
+	}
+	accounts := all[*core.ServiceAccount](objects)
+	require.Len(t, accounts, 2)
+	assert.Equal(t, []string{"mq-map", "mq-text"}, []string{accounts[0].Name, accounts[1].Name})
+}
+
+func TestIngressAndNodePortsLeadToTheService(t *testing.T) {
+	objects := render(t, "--set=ingress.enabled=true,ingress.host=mq.example.com,ingress.tlsSecret=web,service.type=NodePort,service.nodePorts.amqp=30672")
+	service, ingress := all[*core.Service](objects)[0], one[*networking.Ingress](t, objects).Spec
+	assert.EqualValues(t, 30672, service.Spec.Ports[0].NodePort)
+	assert.Zero(t, service.Spec.Ports[1].NodePort)
+	assert.Equal(t, []networking.IngressTLS{{Hosts: []string{"mq.example.com"}, SecretName: "web"}}, ingress.TLS)
+	assert.Equal(t, &networking.IngressServiceBackend{Name: service.Name, Port: networking.ServiceBackendPort{Name: service.Spec.Ports[1].Name}},
+		ingress.Rules[0].HTTP.Paths[0].Backend.Service)
+}
+
+func TestARestoreMakesNoBackupsAndIsNoUpgrade(t *testing.T) {
+	const values = "--set=backup.existingClaim=backups,backup.schedule=@daily,backup.restore={file}"
+	assert.Empty(t, all[*batch.CronJob](render(t, values)))
+	_, err := helm(t, "template", "mq", chart, values, "--is-upgrade")
+	assert.ErrorContains(t, err, "upgrade without it")
 }
 
 func TestPrometheusGetsEachNodeOnceAndAllRules(t *testing.T) {

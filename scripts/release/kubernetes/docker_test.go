@@ -26,7 +26,8 @@ type release struct {
 	network string // also the start of the names of containers and volumes
 	secrets map[string]map[string][]byte
 	set     *apps.StatefulSet
-	running int // pods of the set
+	claim   string // the directory for a volume claim of the user
+	running int    // pods of the set
 }
 
 func docker(args ...string) (string, error) {
@@ -36,6 +37,7 @@ func docker(args ...string) (string, error) {
 
 func newRelease(t *testing.T) *release {
 	r := &release{t: t, network: fmt.Sprintf("ferrychart%d-%s", os.Getpid(), t.Name()), secrets: map[string]map[string][]byte{}}
+	r.claim = r.emptyDirectory()
 	r.docker("network", "create", r.network)
 	t.Cleanup(func() {
 		for _, id := range strings.Fields(r.docker("ps", "-aq", "--filter", "label="+r.network)) {
@@ -52,8 +54,9 @@ func newRelease(t *testing.T) *release {
 	return r
 }
 
-func (r *release) docker(args ...string) string {
-	out, err := docker(args...)
+func (r *release) docker(args ...string) string { return r.must(docker(args...)) }
+
+func (r *release) must(out string, err error) string {
 	require.NoError(r.t, err, out)
 	return out
 }
@@ -75,11 +78,14 @@ func (r *release) upgrade(flags ...string) (string, error) {
 	if err != nil {
 		return before, err
 	}
-	for _, secret := range all[*core.Secret](objects) {
-		if secret.Immutable == nil || r.secrets[secret.Name] == nil {
-			r.secrets[secret.Name] = secret.Data
-		}
-	}
+	during, _ := r.apply(objects) // Helm reports only the failure of a hook
+	after, err := r.runHook(objects, "post-upgrade")
+	return before + during + after, err
+}
+
+// apply creates the objects that are no hooks, and returns the output of their job.
+func (r *release) apply(objects []runtime.Object) (string, error) {
+	r.storeSecrets(objects, "")
 	r.set = one[*apps.StatefulSet](r.t, objects)
 	for r.running > int(*r.set.Spec.Replicas) {
 		r.running--
@@ -89,22 +95,43 @@ func (r *release) upgrade(flags ...string) (string, error) {
 		r.startPod(r.running)
 		r.running++
 	}
-	after, err := r.runHook(objects, "post-upgrade")
-	return before + "\n" + after, err
+	return r.runHook(objects, "")
 }
 
-// runHook runs the job of a hook, and returns its output.
-func (r *release) runHook(objects []runtime.Object, name string) (string, error) {
-	jobs := all[*batch.Job](objects)
-	i := slices.IndexFunc(jobs, func(j *batch.Job) bool { return strings.Contains(j.Annotations["helm.sh/hook"], name) })
-	require.NotEqual(r.t, -1, i)
-	return docker(r.runArgs(jobs[i].Name, jobs[i].Spec.Template.Spec, "--rm")...)
+// inHook reports whether an object belongs to a hook, or with "" to none.
+func inHook(annotations map[string]string, hook string) bool {
+	return slices.Contains(strings.Split(annotations["helm.sh/hook"], ","), hook)
+}
+
+func (r *release) storeSecrets(objects []runtime.Object, hook string) {
+	for _, secret := range all[*core.Secret](objects) {
+		if inHook(secret.Annotations, hook) && (secret.Immutable == nil || r.secrets[secret.Name] == nil) {
+			r.secrets[secret.Name] = secret.Data
+		}
+	}
+}
+
+// runHook runs the jobs of a hook until one fails, and returns their output.
+func (r *release) runHook(objects []runtime.Object, hook string) (output string, err error) {
+	r.storeSecrets(objects, hook)
+	for _, job := range all[*batch.Job](objects) {
+		if err == nil && inHook(job.Annotations, hook) {
+			var out string
+			out, err = docker(r.runArgs(job.Name, job.Spec.Template.Spec, "--rm")...)
+			output += out + "\n"
+		}
+	}
+	return output, err
 }
 
 // mustUpgrade is like helm upgrade --wait.
 func (r *release) mustUpgrade(flags ...string) string {
-	out, err := r.upgrade(flags...)
-	require.NoError(r.t, err, out)
+	out := r.must(r.upgrade(flags...))
+	r.awaitReady()
+	return out
+}
+
+func (r *release) awaitReady() {
 	probe := r.set.Spec.Template.Spec.Containers[0].ReadinessProbe.HTTPGet
 	url := fmt.Sprintf("http://127.0.0.1:%d%s", r.port(probe.Port.StrVal), probe.Path)
 	for i := range r.running {
@@ -113,7 +140,6 @@ func (r *release) mustUpgrade(flags ...string) string {
 			assert.NoError(c, err, out)
 		}, 3*time.Minute, time.Second, r.pod(i))
 	}
-	return out
 }
 
 func (r *release) port(name string) int32 {
@@ -156,7 +182,7 @@ func (r *release) runArgs(name string, pod core.PodSpec, flags ...string) []stri
 		"--user", fmt.Sprintf("%d:%d", *pod.SecurityContext.RunAsUser, os.Getgid())}, flags...)
 
 	// The address of a container is not known yet, so the name of its pod stands for it.
-	fields := map[string]string{"metadata.name": name, "status.podIP": name}
+	fields := map[string]string{"metadata.name": name, "status.podIP": name, "metadata.labels['topology.kubernetes.io/zone']": "eu.west"}
 	references := []string{"$$", "$"}
 	expand := func(text string) string { return strings.NewReplacer(references...).Replace(text) }
 	for _, variable := range c.Env {
@@ -184,10 +210,18 @@ func (r *release) runArgs(name string, pod core.PodSpec, flags ...string) []stri
 	return args
 }
 
-// directory returns a new directory with the files of a volume.
-func (r *release) directory(volume core.Volume) string {
+func (r *release) emptyDirectory() string {
 	dir := r.t.TempDir()
 	require.NoError(r.t, os.Chmod(dir, os.ModeSetgid|0o770))
+	return dir
+}
+
+// directory returns a directory with the files of a volume.
+func (r *release) directory(volume core.Volume) string {
+	if volume.PersistentVolumeClaim != nil {
+		return r.claim
+	}
+	dir := r.emptyDirectory()
 	write := func(path string, data []byte, mode *int32) {
 		require.NoError(r.t, os.WriteFile(filepath.Join(dir, path), data, 0o600))
 		require.NoError(r.t, os.Chmod(filepath.Join(dir, path), os.FileMode(*mode)))

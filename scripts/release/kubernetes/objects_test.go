@@ -15,6 +15,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer/json"
@@ -35,7 +36,7 @@ func read(t *testing.T, path string) []byte {
 func decode(text []byte) (objects []runtime.Object, err error) {
 	scheme := runtime.NewScheme()
 	kinds := runtime.NewSchemeBuilder(core.AddToScheme, apps.AddToScheme, batch.AddToScheme, policyv1.AddToScheme,
-		monitoring.AddToScheme, certmanager.AddToScheme)
+		networking.AddToScheme, monitoring.AddToScheme, certmanager.AddToScheme)
 	if err := kinds.AddToScheme(scheme); err != nil {
 		return nil, err
 	}
@@ -71,6 +72,9 @@ func checked(t *testing.T, text []byte) []runtime.Object {
 	}
 	for _, job := range all[*batch.Job](objects) {
 		pods = append(pods, job.Spec.Template)
+	}
+	for _, cron := range all[*batch.CronJob](objects) {
+		pods = append(pods, cron.Spec.JobTemplate.Spec.Template)
 	}
 	require.NotEmpty(t, pods)
 	for _, pod := range pods {

@@ -8,6 +8,8 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
@@ -17,6 +19,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	batch "k8s.io/api/batch/v1"
 )
 
 const ordersQueue = "--set=definitions=queues: [{name: orders}]"
@@ -103,13 +106,110 @@ func TestUpgradesApplyGivenPasswordsAndDefinitions(t *testing.T) {
 
 	out, err = r.upgrade(values, valuesFile(t, `definitions: '{"users":[{"name":"ferry","password":"other"}]}'`))
 	require.Error(t, err)
-	assert.Contains(t, out, "the definitions have replaced the password of ferry")
+	assert.Contains(t, out, "the definitions would lock out ferry")
+	r.mustDial("ferry", given, nil)
 
 	// An upgrade that should repair a cluster without a leader must get past its first job.
 	r.deletePod(1)
 	r.deletePod(2)
 	out, err = r.runHook(render(t, values), "pre-upgrade")
 	require.NoError(t, err, out)
+}
+
+// With --wait, the last hook runs only after the applications of the release have logged in.
+func TestLoginsWorkBeforeTheLastHook(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t)
+	const values = "--set=replicas=1,metrics.enabled=true"
+	first := render(t, values, ordersQueue)
+	r.must(r.apply(first))
+	assert.Empty(t, take(t, r.mustDial("ferry", r.password(), nil)))
+
+	r.must(r.apply(render(t, values, "--set=auth.password=changed")))
+	r.mustDial("ferry", "changed", nil)
+
+	r.must(r.runHook(first, "pre-rollback"))
+	r.must(r.apply(first))
+	require.NotEqual(t, "changed", r.password())
+	r.mustDial("ferry", r.password(), nil)
+	assert.Contains(t, r.must(r.apply(render(t, values))), "ferry keeps its password")
+
+	for _, user := range []string{"helm", "prometheus"} {
+		password := string(r.secrets["mq-ferrymq-keys"][user+".password"])
+		// With the same password, the user would still lose its permissions.
+		for _, imported := range []string{"other", password} {
+			out, err := r.apply(render(t, values, valuesFile(t, `definitions: '{"users":[{"name":"`+user+`","password":"`+imported+`"}]}'`)))
+			require.Error(t, err)
+			assert.Contains(t, out, "would lock out "+user)
+		}
+		request, err := http.NewRequest(http.MethodGet, "http://"+r.address(0, "metrics")+"/metrics", nil)
+		require.NoError(t, err)
+		request.SetBasicAuth(user, password)
+		assert.Equal(t, http.StatusOK, status(t, request, nil))
+	}
+
+	r.secrets["mq-ferrymq-setup"]["revision"] = []byte("2")
+	job := all[*batch.Job](first)[0]
+	assert.Contains(t, r.docker(r.runArgs(job.Name, job.Spec.Template.Spec, "--rm")...), "another revision")
+}
+
+func TestAScheduledBackupIsRestoredIntoANewRelease(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t)
+	const values = "--set=replicas=1,backup.existingClaim=backups,backup.schedule=@daily,backup.keep=2"
+	objects := render(t, values, ordersQueue)
+	r.must(r.apply(objects))
+	publish(t, r.mustDial("ferry", r.password(), nil), "saved")
+	r.ferry("user", "add", "billing", "--no-token")
+
+	old := []string{"a-2020-01-01T030000Z.ferry", "mq-ferrymq-2020-01-01T030000Z.ferry", "mq-ferrymq-2020-01-02T030000Z.ferry"}
+	for _, name := range old {
+		require.NoError(t, os.WriteFile(filepath.Join(r.claim, name), nil, 0o600))
+	}
+	r.docker(r.runArgs("backup", one[*batch.CronJob](t, objects).Spec.JobTemplate.Spec.Template.Spec, "--rm")...)
+	files, err := os.ReadDir(r.claim)
+	require.NoError(t, err)
+	require.Len(t, files, 3)
+	assert.Equal(t, []string{old[0], old[2]}, []string{files[0].Name(), files[1].Name()})
+
+	r.deletePod(0)
+	r.running = 0
+	objects = render(t, values, ordersQueue, "--set=fullnameOverride=new,auth.existingSecret=mq-ferrymq,auth.existingKeysSecret=mq-ferrymq-keys",
+		"--set=backup.restore={"+files[2].Name()+",--access}")
+	r.must(r.apply(objects))
+	r.must(r.runHook(objects, "post-install"))
+	assert.Contains(t, r.ferry("user", "list"), "billing")
+	assert.Equal(t, []string{"saved"}, take(t, r.mustDial("ferry", r.password(), nil)))
+}
+
+func TestTheManualRecoversFromTwoLostVolumes(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t)
+	r.must(r.apply(render(t, ordersQueue)))
+	r.awaitReady()
+	r.docker("stop", r.container(r.pod(2))) // so the confirm needs the first node
+	publish(t, r.mustDial("ferry", r.password(), nil), "before")
+	replaceVolumes := func() {
+		a, b := r.container(r.pod(1)), r.container(r.pod(2))
+		r.docker("rm", "--force", a, b)
+		r.docker("volume", "rm", a+"-data", b+"-data")
+		r.startPod(1)
+		r.startPod(2)
+	}
+	replaceVolumes()
+
+	step := regexp.MustCompile(`kubectl exec (\S+) -- sh -c '(.+/recover.+)'`).FindStringSubmatch(string(read(t, root+"docs/operations/kubernetes.md")))
+	require.NotNil(t, step)
+	r.docker("exec", "--detach", r.container(step[1]), "sh", "-c", step[2])
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		out, _ := docker("logs", r.container(step[1]))
+		assert.Contains(c, out, "is ready: start node")
+	}, 3*time.Minute, time.Second)
+	replaceVolumes()
+	r.awaitReady()
+	conn := r.mustDial("ferry", r.password(), nil)
+	publish(t, conn, "after")
+	assert.Equal(t, []string{"before", "after"}, take(t, conn))
 }
 
 func TestScalingKeepsTheQuorum(t *testing.T) {
@@ -152,6 +252,7 @@ func TestTLSServesClientsCommandsAndPrometheus(t *testing.T) {
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM(r.secrets[certificate.SecretName]["ca.crt"]))
 	conn := r.mustDial("admin", r.password(), &tls.Config{RootCAs: roots, ServerName: "mq-ferrymq.shop.svc"})
+	r.mustDial("admin", r.password(), &tls.Config{RootCAs: roots, ServerName: "mq-ferrymq.shop.svc.cluster.local"})
 	publish(t, conn, "encrypted")
 	assert.Equal(t, []string{"encrypted"}, take(t, conn))
 	_, err := r.dial("admin", r.password(), nil)

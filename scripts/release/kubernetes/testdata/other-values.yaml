@@ -21,4 +21,13 @@ tolerations: [{key: broker, operator: Exists}]
 priorityClassName: high
 podLabels: {team: shop, app.kubernetes.io/component: broker}
 podAnnotations: {example.com/mesh: "true"}
-podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null} # as OpenShift needs it
+global: {imageRegistry: unused.example.com, imagePullSecrets: [registry, text, {name: map}]}
+extraVolumes: [{name: scratch, emptyDir: {}}]
+extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
+extraObjects:
+  - {apiVersion: v1, kind: ServiceAccount, metadata: {name: "{{ .Release.Name }}-map"}}
+  - |
+    apiVersion: v1
+    kind: ServiceAccount
+    metadata:
+      name: {{ .Release.Name }}-text
