@@ -223,3 +223,13 @@ func TestAnOldClientChangesNoPolicyInAVhostWithNewKeys(t *testing.T) {
 		require.Equal(t, api.CodeOK, set(current, "a", "p", `{}`))
 	})
 }
+
+// An older client removes the alternates of a policy itself, and cannot say which of them its file takes over.
+func TestOldClientsKeepTheirAlternatesWhenAPolicyChanges(t *testing.T) {
+	for lists, want := range map[bool][]string{false: {command.AllExchanges}, true: nil} {
+		x := access.Extras{}
+		c, err := parseExtrasSet(transport.AccessDocument{Extras: x.Encode(), ListsAlternates: lists}.AppendTo(nil))
+		require.NoError(t, err)
+		require.ElementsMatch(t, want, c.(*command.AccessSet).OwnAlternates)
+	}
+}

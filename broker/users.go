@@ -83,6 +83,9 @@ func parseExtrasSet(body []byte) (command.Command, error) {
 	if len(m.OwnAlternates) > ownAlternatesMax || slices.ContainsFunc(m.OwnAlternates, func(name string) bool { return len(name) > api.MaxNameBytes }) {
 		return nil, transport.Errorf(api.CodeInvalid, "at most %d exchanges, with names of up to %d bytes, can keep their alternates", ownAlternatesMax, api.MaxNameBytes)
 	}
+	if !m.ListsAlternates {
+		m.OwnAlternates = []string{command.AllExchanges}
+	}
 	return &command.AccessSet{Revision: m.Revision, Document: m.Document, Extras: extras.Encode(), OwnAlternates: m.OwnAlternates}, nil
 }
 

@@ -150,7 +150,7 @@ func (c *Conn) changeAccess(ctx context.Context, o accessOptions, change func(*a
 		if wasOpen && !a.onlyAnonymous() {
 			c.listUsedVhosts(ctx, &a.Extras)
 		}
-		m := accessChange{AccessDocument: transport.AccessDocument{Revision: revision, OwnAlternates: o.ownAlternates}, version: access.VersionFirst}
+		m := accessChange{AccessDocument: transport.AccessDocument{Revision: revision, OwnAlternates: o.ownAlternates, ListsAlternates: true}, version: access.VersionFirst}
 		text := a.Encode()
 		firstDocument := o.startUsers && a.Revision == 0
 		if firstDocument || !bytes.Equal(users, text) {

@@ -96,7 +96,7 @@ func (s *Supervisor) finishPolicies(ctx context.Context, changes []fsm.PolicyCha
 		return nil
 	}
 	for v, policies := range changed { // a vhost that fails holds up no other
-		refused, failed := declaration.Unfinished{Vhost: v, Changed: policies, OwnAlternates: own, Check: check}.Finish(ctx, conn)
+		refused, failed := declaration.Unfinished{Vhost: v, Changed: policies, OwnAlternates: own, AllOwn: own[command.AllExchanges], Check: check}.Finish(ctx, conn)
 		if refused != nil {
 			s.log.Warn("a queue or exchange cannot get its policy: correct the policy, and see ferry policy list", "vhost", string(v), "error", refused)
 		}

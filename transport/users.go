@@ -56,6 +56,8 @@ type AccessDocument struct {
 	// OwnAlternates are the exchanges that keep their alternates, although the policies in Extras no longer give
 	// them. Only changes have it.
 	OwnAlternates []string
+	// ListsAlternates is false for an older client. The leader then removes no alternate in its place.
+	ListsAlternates bool
 }
 
 func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }

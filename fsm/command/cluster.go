@@ -36,6 +36,9 @@ type AccessSet struct {
 	OwnAlternates []string
 }
 
+// AllExchanges stands for every name in AccessSet.OwnAlternates.
+const AllExchanges = ">"
+
 // VersionKeptRoutes is the first version with AccessSet.KeepRoutes.
 const VersionKeptRoutes Version = 6
 

@@ -27,6 +27,7 @@ type Unfinished struct {
 	Vhost         vhost.Name
 	Changed       []access.Policy // in their former and their new forms
 	OwnAlternates map[string]bool // the exchanges that keep the alternate of a former policy
+	AllOwn        bool            // all exchanges do
 	// Check returns an error once the policies have changed again, or another node is to finish the changes.
 	Check func() error
 }
@@ -114,7 +115,7 @@ func (f Unfinished) isUnchanged(p access.Policy) bool {
 // sourceOfAlternate returns the policy that has given an exchange its alternate, if any. That can be one of x, which
 // a changed policy has displaced.
 func (f Unfinished) sourceOfAlternate(x *access.Extras, e client.ExchangeInfo) *access.Extras {
-	if e.Alternate != "" && !f.OwnAlternates[e.Name] {
+	if e.Alternate != "" && !f.AllOwn && !f.OwnAlternates[e.Name] {
 		for _, p := range slices.Concat(f.Changed, x.Policies) {
 			if alone := (&access.Extras{Vhosts: x.Vhosts, Policies: []access.Policy{p}}); GivesAlternate(alone, e.Name, e.Exchange) {
 				return alone

@@ -81,6 +81,18 @@ func finish(t *testing.T, n *amqptest.Node, changed ...access.Policy) {
 	require.NoError(t, refused)
 }
 
+func TestFinishingTheChangeOfAnOldClientRemovesNoAlternate(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t, "--machine-version", "6")
+	run(t, n.Channel(), queue("a", durable), exchange("a", "direct", durable))
+	setPolicy(t, n.Conn, "^a", ttlAndAlternate)
+	interrupt(t, n)
+	f := declaration.Unfinished{Vhost: "/", Changed: []access.Policy{policyFor("^a", ttlAndAlternate)}, AllOwn: true, Check: func() error { return nil }}
+	_, err := f.Finish(t.Context(), n.Conn)
+	require.NoError(t, err)
+	awaitPolicy(t, n, "a", 0, "amq.fanout")
+}
+
 func TestDifferencesOutsideOfAChangeAreOnlyReported(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t, "--machine-version", "6")
