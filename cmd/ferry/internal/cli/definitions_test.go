@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
@@ -93,7 +94,7 @@ func unusualOptions() client.QueueOptions {
 		if s.Kind == settings.Switch {
 			s.Set(&q, true)
 		} else if s.IsOption() && !s.IsText() {
-			s.Set(&q, s.FromJSON(min(s.Max, 86_400_000)))
+			s.Set(&q, s.FromJSON(min(cmp.Or(s.Max, 1000), 86_400_000)))
 		}
 	}
 	return q.QueueOptions
