@@ -3,7 +3,6 @@ package record
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"slices"
 )
 
 // RetryMarks is the value of TagRetryOf: one mark for each job. A mark is a hash, because consumers of other
@@ -36,8 +35,8 @@ func (m RetryMarks) Has(queue string, index uint64, position uint32) bool {
 		return false
 	}
 	want := markOf(queue, index, position)
-	for mark := range slices.Chunk([]byte(m), markBytes) {
-		if slices.Equal(mark, want[:]) {
+	for ; len(m) >= markBytes; m = m[markBytes:] {
+		if [markBytes]byte(m) == want {
 			return true
 		}
 	}
