@@ -117,6 +117,8 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
+# Leaves out that user and those groups, because OpenShift assigns them.
+openshift: false
 
 # Replaces "ferrymq" in names and selectors. Set it before the install, because selectors cannot change.
 nameOverride: ""

@@ -72,9 +72,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "ferrymq.pod" -}}
 enableServiceLinks: false # they could add variables that begin with FERRY_
 automountServiceAccountToken: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- $context := .Values.podSecurityContext }}
+{{- if .Values.openshift }}
+{{- $context = omit ($context | default dict) "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
+securityContext: {{- toYaml $context | nindent 2 }}
 {{- $secrets := .Values.imagePullSecrets | default list }}
-{{- range (.Values.global).imagePullSecrets }}
+{{- $global := (.Values.global).imagePullSecrets | default list }}
+{{- range kindIs "string" $global | ternary (list $global) $global }}
 {{- $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) }}
 {{- end }}
 {{- with $secrets }}

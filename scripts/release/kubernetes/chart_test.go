@@ -154,6 +154,19 @@ func TestAliasesWithNamesSelectTheirOwnPods(t *testing.T) {
 	assert.ElementsMatch(t, []string{"shop-events", "shop-ferrymq"}, names)
 }
 
+// A null in the values of a parent chart does not remove a default, and the parent chooses the form of its globals.
+func TestAParentChartSetsOpenShiftAndOnePullSecret(t *testing.T) {
+	parent := t.TempDir()
+	require.NoError(t, os.CopyFS(parent+"/charts/ferrymq", os.DirFS(chart)))
+	require.NoError(t, os.WriteFile(parent+"/Chart.yaml", []byte(`{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: ferrymq, version: ">0.0.0-0"}]}`), 0o600))
+	require.NoError(t, os.WriteFile(parent+"/values.yaml", []byte("ferrymq: {openshift: true}\nglobal: {imagePullSecrets: registry}"), 0o600))
+	out, err := helm(t, "template", "shop", parent)
+	require.NoError(t, err)
+	assert.Empty(t, regexp.MustCompile(`(runAsUser|runAsGroup|fsGroup):`).FindAllString(string(out), -1))
+	pod := one[*apps.StatefulSet](t, checked(t, out)).Spec.Template.Spec
+	assert.Equal(t, []core.LocalObjectReference{{Name: "registry"}}, pod.ImagePullSecrets)
+}
+
 func TestExtraVolumesObjectsAndPullSecretsAreAdded(t *testing.T) {
 	objects := render(t, "--values=testdata/other-values.yaml")
 	pod := one[*apps.StatefulSet](t, objects).Spec.Template.Spec
