@@ -52,7 +52,8 @@ def main() -> None:
                     if method:
                         print("received", body.decode())
                         channel.basic_ack(method.delivery_tag)
-        except (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException, OSError) as error:
+        except (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException,
+                OSError) as error:
             print("failed", repr(error))
             time.sleep(0.2)
 
