@@ -2,11 +2,15 @@ package management
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 )
 
 // Node is what the health checks ask.
@@ -57,15 +61,22 @@ func checking(further ...func(*call) error) func(*call) error {
 	}
 }
 
-// checkShards fails unless every shard has a leader that accepts messages. It sends none.
+// checkShards fails unless every shard has a leader that accepts and commits messages. It sends none.
 func checkShards(c *call) error {
 	info, err := c.conn.Cluster(c.Context())
-	for _, g := range info.Groups {
+	return cmp.Or(shardFailure(info.Groups), err)
+}
+
+func shardFailure(groups []client.GroupInfo) error {
+	for _, g := range groups {
 		if why := cmp.Or(g.Fault, strings.Join(g.Alarms, ", ")); why != "" {
 			return fmt.Errorf("messages are refused (%s): see ferry cluster status", why)
 		}
+		if slices.Contains(g.Warnings, health.WarningNotCommitting) {
+			return errors.New("a leader commits no messages: see ferry cluster status")
+		}
 	}
-	return err
+	return nil
 }
 
 func checkLocalAlarms(c *call) error { return c.o.Node.Alarm() }
