@@ -26,7 +26,7 @@ need node-typescript test -x /usr/bin/tsc
 python_lint() {
 	awk '/^```/ { code = /python/; next } code' docs/guides/tutorial.md >"$dir/shop.py"
 	awk '/^```/ { code = /python/; next } code' docs/guides/ordering.md >"$dir/ordering.py"
-	set -- examples/workers/*.py scripts/doors/testdata/*.py scripts/container/*.py "$dir/shop.py" "$dir/ordering.py"
+	set -- examples/workers/*.py scripts/doors/testdata/*.py scripts/container/*.py scripts/peers/*.py "$dir/shop.py" "$dir/ordering.py"
 	# boto3, Celery, oslo.messaging and pika have no types.
 	$python -m flake8 --max-line-length 120 "$@" &&
 		$python -m mypy --strict --ignore-missing-imports --allow-untyped-decorators --cache-dir "$dir/mypy" "$@"

@@ -52,19 +52,9 @@ func (b *bench) calls(r *Row, a *amqpBroker, size int) error {
 		return err
 	}
 	defer serverConn.Close()
-	if err := server.Qos(1, 0, false); err != nil {
+	if err := answerCalls(server); err != nil {
 		return err
 	}
-	requests, err := server.Consume(queue, "", false, false, false, false, nil)
-	if err != nil {
-		return err
-	}
-	go func() {
-		for d := range requests { // after an error the caller gets no answer, and reports that
-			_ = server.Publish("", d.ReplyTo, false, false, amqp.Publishing{CorrelationId: d.CorrelationId, Body: d.Body})
-			_ = d.Ack(false)
-		}
-	}()
 	callerConn, caller, err := a.connect(leader)
 	if err != nil {
 		return err
@@ -93,6 +83,24 @@ func (b *bench) calls(r *Row, a *amqpBroker, size int) error {
 			return fmt.Errorf("call %s got no answer", id)
 		}
 	})
+}
+
+// answerCalls answers each request in the queue with its own body, until the channel closes.
+func answerCalls(server *amqp.Channel) error {
+	if err := server.Qos(1, 0, false); err != nil {
+		return err
+	}
+	requests, err := server.Consume(queue, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for d := range requests { // after an error the caller gets no answer, and reports that
+			_ = server.Publish("", d.ReplyTo, false, false, amqp.Publishing{CorrelationId: d.CorrelationId, Body: d.Body})
+			_ = d.Ack(false)
+		}
+	}()
+	return nil
 }
 
 // broadcast is scenario i: a message goes to n subscribers, and the next follows when all have it.
