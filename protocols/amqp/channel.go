@@ -33,7 +33,8 @@ type openChannel struct {
 
 	// Only commands use these fields.
 	finished bool
-	gotNoAck bool // the last get was without an ack
+	gotNoAck bool   // the last get was without an ack
+	batch    uint64 // counts the lists of commands that were taken from the queue
 
 	// Only the reader uses these fields.
 	content content
@@ -44,6 +45,7 @@ type openChannel struct {
 	reject  frame.BasicReject
 
 	transacts bool // the client has asked for transactions
+	confirms  bool // or for confirms
 }
 
 func newOpenChannel(c *connection, number uint16, memory *budget.Account) *openChannel {
@@ -80,9 +82,12 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		ch.consumes.Store(true)
 		ch.conn.mustRead.Store(true)
 	case *frame.ConfirmSelect:
+		ch.confirms = true
 		ch.conn.mustRead.Store(true)
 	}
-	ch.submit(command{method: m, size: len(f.Payload)})
+	c := command{method: m, size: len(f.Payload)}
+	ch.noteMethod(&c, f.Payload)
+	ch.submit(c)
 	return nil
 }
 
@@ -113,6 +118,7 @@ func (ch *openChannel) receiveWhileClosing(f frame.Frame) error {
 		ch.conn.channels.remove(ch)
 	case is[*frame.ChannelClose](f) && !ch.closing:
 		ch.closing = true
+		ch.conn.endStreak()
 		ch.submit(command{step: func() {
 			ch.finish()
 			ch.conn.channels.remove(ch) // first, because the client may open it again at once
@@ -149,6 +155,7 @@ func (ch *openChannel) receiveContent(f frame.Frame) error {
 	defer ch.content.reset()
 	switch {
 	case err == nil:
+		ch.notePublish(&publish)
 		ch.submit(publish)
 	case channel.ErrorOf(err).Hard():
 		return err
@@ -182,6 +189,7 @@ func (ch *openChannel) submit(c command) {
 // work runs commands until none waits. The connection waits for it by a last command.
 func (ch *openChannel) work(waiting []command) {
 	for ; waiting != nil; waiting = ch.commands.next() {
+		ch.batch++
 		for i, c := range waiting {
 			waiting[i] = command{}
 			ch.run(c)
@@ -192,9 +200,12 @@ func (ch *openChannel) work(waiting []command) {
 }
 
 func (ch *openChannel) run(c command) {
-	if c.step != nil {
+	switch {
+	case c.step != nil:
 		c.step()
-	} else if !ch.isOver() {
+	case c.owedBy != nil:
+		ch.runOwed(ch.conn.shared.Context, c)
+	case !ch.isOver():
 		if err := ch.handle(ch.conn.shared.Context, c); err != nil {
 			ch.fail(err, c.method.ID())
 		}
@@ -233,6 +244,9 @@ func (ch *openChannel) handle(ctx context.Context, c command) error {
 		// A purge or a count must not overtake the channel's publishes and settles, one of which may fail it.
 		if err := ch.handler.Flush(ctx); err != nil || ch.isOver() {
 			return err
+		}
+		if c.repeatable != nil {
+			return ch.declare(ctx, c)
 		}
 	}
 	return ch.handler.Handle(ctx, c.method)

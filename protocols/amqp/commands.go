@@ -17,6 +17,8 @@ type command struct {
 	properties, body []byte // of a publish
 	size             int    // of the method's frame
 	step             func()
+	repeatable       *repeatable // of a declaration in a streak
+	owedBy           *streak     // nil unless the command is owed: see repeats.go
 }
 
 // isQuick reports whether the command waits for no answer of the broker. The reader uses the methods and

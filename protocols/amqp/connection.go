@@ -62,6 +62,7 @@ type connection struct {
 	reading  *openChannel  // of the last content frame, or nil; only the reader uses it
 	reserved int           // bytes of the frame that is being read; likewise
 	asked    question      // the last one to the leader; likewise
+	streak   *streak       // or nil; likewise
 
 	transacts atomic.Bool // a channel has asked for transactions
 	mustRead  atomic.Bool // a channel has asked for those, for confirms or for messages
@@ -70,7 +71,7 @@ type connection struct {
 	deaf        <-chan struct{} // closed at the first publish after that, unless the client must read
 	markDeaf    context.CancelFunc
 
-	changes gate         // of queued and blocked
+	changes gate         // of queued, blocked and the owed commands
 	queued  atomic.Int64 // bytes of the commands that wait in channels
 	blocked atomic.Bool  // by the broker
 	alarmed atomic.Bool  // blocked for an alarm or a held queue, not for a rate

@@ -6,7 +6,7 @@
 // A connection has three goroutines. The reader assembles commands, and runs publishes and settles itself.
 // A method that may wait gets a goroutine of its channel, and that channel's later commands queue behind
 // it. The writer sends frames in batches, so sending never blocks. The first goroutine did the
-// handshake, and waits to close everything.
+// handshake, and waits to close everything. The reader also answers repeated declarations (repeats.go).
 //
 // Memory is bounded by not reading: the reader waits while too much is unwritten or queued, and at a
 // publish while the connection is blocked or the node's budget has no room (memory.go). Deliveries wait for

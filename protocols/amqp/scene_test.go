@@ -51,6 +51,8 @@ type scene struct {
 	flushTime time.Duration
 	leased    func() ([]byte, error) // answers LeasedBody
 	unsent    int
+	declaring func(frame.Method) error // runs in each declaration, or is nil
+	lastQueue string
 	notReady  error     // answers AwaitReady and Login
 	connector connector // replaces the fake session
 	log       *transport.LimitedLog
@@ -233,21 +235,49 @@ func (h fakeHandler) Publish(m *frame.BasicPublish, properties, body []byte) err
 	return nil
 }
 
-func (h fakeHandler) Handle(ctx context.Context, m frame.Method) error {
-	switch m := m.(type) {
-	case *frame.QueueDeclare:
+func (h fakeHandler) LastQueue() (name string) {
+	h.s.set(func() { name = h.s.lastQueue })
+	return name
+}
+
+func (h fakeHandler) SetLastQueue(name string) { h.s.set(func() { h.s.lastQueue = name }) }
+
+func (h fakeHandler) Declare(ctx context.Context, method frame.Method) (frame.Method, error) {
+	var declaring func(frame.Method) error
+	h.s.set(func() { declaring = h.s.declaring })
+	if declaring != nil {
+		if err := declaring(method); err != nil {
+			return nil, err
+		}
+	}
+	var answer frame.Method = &frame.QueueBindOk{}
+	if m, ok := method.(*frame.QueueDeclare); ok {
 		if m.Queue == "missing" {
-			return frame.Errorf(frame.NotFound, "no queue")
+			return nil, frame.Errorf(frame.NotFound, "no queue")
 		}
 		if m.Queue == "other" {
-			return frame.Errorf(frame.PreconditionFailed, "inequivalent arg 'durable'")
+			return nil, frame.Errorf(frame.PreconditionFailed, "inequivalent arg 'durable'")
 		}
 		if m.Queue == "slow" {
 			if err := sleep(ctx, slowTime); err != nil {
-				return err
+				return nil, err
 			}
 		}
-		h.link.Send(&frame.QueueDeclareOk{Queue: m.Queue})
+		h.SetLastQueue(m.Queue)
+		answer = &frame.QueueDeclareOk{Queue: m.Queue}
+	}
+	h.s.note(method.ID().String())
+	return answer, nil
+}
+
+func (h fakeHandler) Handle(ctx context.Context, m frame.Method) error {
+	switch m := m.(type) {
+	case *frame.QueueDeclare:
+		answer, err := h.Declare(ctx, m)
+		if err == nil {
+			h.link.Send(answer)
+		}
+		return err
 	case *frame.BasicGet:
 		var written func()
 		if m.NoAck {

@@ -51,10 +51,13 @@ type session interface {
 	close(ctx context.Context)
 }
 
-// handler serves the methods of one channel. See basic.Channel for each call.
+// handler serves the methods of one channel. See basic.Channel and declare.Channel for each call.
 type handler interface {
 	Publish(m *frame.BasicPublish, properties, body []byte) error
 	Handle(context.Context, frame.Method) error
+	Declare(context.Context, frame.Method) (answer frame.Method, _ error)
+	LastQueue() string
+	SetLastQueue(name string)
 	Flush(context.Context) error
 	Close(context.Context, basic.Ending)
 }
@@ -187,7 +190,15 @@ type classes struct {
 	holds   *atomic.Bool // of the session
 }
 
-func (c classes) Handle(ctx context.Context, m frame.Method) error {
+func (c classes) LastQueue() string        { return c.declare.LastQueue() }
+func (c classes) SetLastQueue(name string) { c.declare.SetLastQueue(name) }
+
+func (c classes) Declare(ctx context.Context, m frame.Method) (frame.Method, error) {
+	c.noteHolds(m)
+	return c.declare.Declare(ctx, m)
+}
+
+func (c classes) noteHolds(m frame.Method) {
 	switch m := m.(type) {
 	case *frame.BasicConsume, *frame.BasicGet:
 		c.holds.Store(true)
@@ -196,6 +207,10 @@ func (c classes) Handle(ctx context.Context, m frame.Method) error {
 			c.holds.Store(true)
 		}
 	}
+}
+
+func (c classes) Handle(ctx context.Context, m frame.Method) error {
+	c.noteHolds(m)
 	if isDeclaration(m.ID()) {
 		return c.declare.Handle(ctx, m)
 	}

@@ -33,10 +33,25 @@ func NewChannel(link *channel.Link, shared *Shared) *Channel {
 // LastQueue returns the queue that the channel has declared last, or "". It is what an empty name means.
 func (c *Channel) LastQueue() string { return c.lastQueue }
 
+// SetLastQueue replaces that queue, for a caller that skips or reorders repeated declarations.
+func (c *Channel) SetLastQueue(name string) {
+	if name != c.lastQueue {
+		c.lastQueue, c.lastIsOwn = name, false
+	}
+}
+
 // Handle carries out a method of the classes queue and exchange, and answers it. The caller first waits
 // for the channel's earlier publishes and settles, which the method could otherwise overtake.
-func (c *Channel) Handle(ctx context.Context, method frame.Method) (err error) {
-	var answer frame.Method
+func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
+	answer, err := c.Declare(ctx, method)
+	if answer != nil {
+		c.link.Send(answer)
+	}
+	return err
+}
+
+// Declare is like Handle, but returns the answer. It is nil after an error, and for a method with no-wait.
+func (c *Channel) Declare(ctx context.Context, method frame.Method) (answer frame.Method, err error) {
 	var noWait bool
 	switch m := method.(type) {
 	case *frame.QueueDeclare:
@@ -67,12 +82,12 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) (err error) {
 		answer, noWait = &frame.ExchangeUnbindOk{}, m.NoWait
 		err = c.unbind(ctx, request{m.Source, declaration.KindExchange, m.Destination, m.RoutingKey, m.Arguments})
 	default:
-		return frame.Errorf(frame.CommandInvalid, "a client cannot send %s", method.ID())
+		return nil, frame.Errorf(frame.CommandInvalid, "a client cannot send %s", method.ID())
 	}
-	if err == nil && !noWait {
-		c.link.Send(answer)
+	if err != nil || noWait {
+		return nil, err
 	}
-	return err
+	return answer, nil
 }
 
 func (c *Channel) resource(kind declaration.Kind, name string) declaration.Resource {

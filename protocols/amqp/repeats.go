@@ -1,0 +1,227 @@
+package amqp
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// Many programs declare before each publish, and would wait for the cluster each time. So the reader answers a
+// repeated declaration early, with its last answer. These rules keep that safe:
+//
+//  1. It happens only in a streak, in which the connection sends nothing but declarations and publishes, all on
+//     one channel without confirms or transactions.
+//  2. The declaration still goes to the leader, and later publishes wait for it in the channel's queue. Equal
+//     declarations in one batch of that queue run once, because all of them arrived before the first began.
+//  3. Such declarations and publishes are owed: the client takes them for done. They run before any other command of
+//     the connection, and even if a declaration or the connection fails.
+
+const (
+	// exactRepeats is how many repeated declarations of a streak wait for the cluster. Short programs get exact counts.
+	exactRepeats = 16
+	// answerLife is how long an answer is used again. It stops a publisher soon if the cluster does not answer.
+	answerLife = 100 * time.Millisecond
+	// owedMax is the number of owed commands from which a declaration waits for the cluster again.
+	owedMax = 512
+	// A streak has at most so many different declarations, of at most so many bytes each.
+	repeatablesMax     = 16
+	repeatableBytesMax = 512
+)
+
+// streak is a sequence of declarations and publishes on one channel.
+type streak struct {
+	channel *openChannel
+	owed    atomic.Int32 // commands that have not run yet
+
+	mu         sync.Mutex
+	known      map[string]*repeatable // by the bytes of the method
+	publishes  uint64
+	repeats    uint64
+	unanswered int // declarations whose client waits for the cluster
+}
+
+// repeatable is a declaration of a streak.
+type repeatable struct {
+	streak *streak
+	method frame.Method
+	batch  uint64 // in which it last ran as an owed command; only commands use it
+
+	// The mutex of the streak guards these fields.
+	publishes  uint64       // of the streak, when the declaration last arrived
+	answer     frame.Method // nil unless it has succeeded last time
+	answeredAt time.Time
+}
+
+// isRepeatable reports whether a method waits for an answer, and creates the same thing each time.
+func isRepeatable(method frame.Method) bool {
+	switch m := method.(type) {
+	case *frame.QueueDeclare:
+		name := vhost.Clean(m.Queue)
+		return !m.NoWait && !m.Passive && name != "" && !strings.HasPrefix(name, channel.DirectReplyTo)
+	case *frame.ExchangeDeclare:
+		return !m.NoWait && !m.Passive
+	case *frame.QueueBind:
+		return !m.NoWait && m.Queue != ""
+	case *frame.ExchangeBind:
+		return !m.NoWait
+	}
+	return false
+}
+
+// endStreak waits for the owed commands. The reader calls it before it submits any command outside the streak.
+func (c *connection) endStreak() {
+	if s := c.streak; s != nil {
+		c.streak = nil
+		c.shared.Inflow.Arrived()
+		c.changes.await(c.ending, func() bool { return s.owed.Load() == 0 })
+	}
+}
+
+// notePublish adds a publish to the streak or ends the streak, on the reader.
+func (ch *openChannel) notePublish(publish *command) {
+	s := ch.conn.streak
+	if s == nil || s.channel != ch {
+		ch.conn.endStreak()
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.publishes++
+	if s.unanswered == 0 && s.owed.Load() > 0 {
+		s.owe(publish)
+	}
+}
+
+// noteMethod is like notePublish for any other method. It answers the method if it may.
+func (ch *openChannel) noteMethod(cmd *command, payload []byte) {
+	c := ch.conn
+	if ch.confirms || ch.transacts || len(payload) > repeatableBytesMax || !isRepeatable(cmd.method) {
+		c.endStreak()
+		return
+	}
+	if s := c.streak; s == nil || s.channel != ch || !s.add(cmd, payload) {
+		c.endStreak()
+		c.streak = &streak{channel: ch, known: map[string]*repeatable{}}
+		c.streak.add(cmd, payload)
+	}
+}
+
+// add takes a declaration, and returns false if the streak has too many.
+func (s *streak) add(cmd *command, payload []byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.known[string(payload)]
+	if r == nil {
+		if len(s.known) == repeatablesMax {
+			return false
+		}
+		r = &repeatable{streak: s, method: cmd.method, publishes: s.publishes}
+		s.known[string(payload)] = r
+	}
+	published := r.publishes != s.publishes // if not, the program may be polling the counts
+	if published {
+		s.repeats++
+	}
+	cmd.repeatable, r.publishes = r, s.publishes
+	if published && r.answer != nil && time.Since(r.answeredAt) < answerLife && s.mayAnswerEarly() {
+		s.owe(cmd)
+		s.channel.Send(r.answer)
+	} else {
+		s.unanswered++
+	}
+	return true
+}
+
+func (s *streak) mayAnswerEarly() bool {
+	return s.repeats > exactRepeats && s.unanswered == 0 && s.owed.Load() < owedMax && !s.channel.conn.blocked.Load()
+}
+
+func (s *streak) owe(cmd *command) {
+	cmd.owedBy = s
+	s.owed.Add(1)
+}
+
+// endsOf returns the streak's declarations of the queues and exchanges that a binding names.
+func (s *streak) endsOf(binding frame.Method) (ends []frame.Method) {
+	var source, exchange, queue string
+	switch m := binding.(type) {
+	case *frame.QueueBind:
+		source, queue = m.Exchange, m.Queue
+	case *frame.ExchangeBind:
+		source, exchange = m.Source, m.Destination
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.known {
+		q, isQueue := r.method.(*frame.QueueDeclare)
+		x, isExchange := r.method.(*frame.ExchangeDeclare)
+		if r.answer != nil && ((isQueue && q.Queue == queue) || (isExchange && (x.Exchange == source || x.Exchange == exchange))) {
+			ends = append(ends, r.method)
+		}
+	}
+	return ends
+}
+
+// declare runs a declaration of a streak and keeps its answer. It also sends the answer, unless the reader has.
+func (ch *openChannel) declare(ctx context.Context, c command) error {
+	answer, err := ch.handler.Declare(ctx, c.method)
+	r, s := c.repeatable, c.repeatable.streak
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		r.answer = nil
+		return err
+	}
+	r.answer, r.answeredAt = answer, time.Now()
+	if c.owedBy == nil {
+		s.unanswered--
+		ch.Send(answer)
+	}
+	return nil
+}
+
+// runOwed runs an owed command, unless an earlier publish has failed.
+func (ch *openChannel) runOwed(ctx context.Context, c command) {
+	defer c.owedBy.owed.Add(-1)
+	if f := ch.failure.Load(); ch.finished || (f != nil && f.cause == new(frame.BasicPublish).ID()) {
+		return
+	}
+	run := ch.handle
+	if c.repeatable != nil {
+		run = ch.redeclare
+	}
+	if err := run(ctx, c); err != nil {
+		ch.fail(err, c.method.ID())
+	}
+}
+
+// redeclare runs a declaration that was answered early. It does not wait for earlier publishes: they change only
+// its counts.
+func (ch *openChannel) redeclare(ctx context.Context, c command) error {
+	last := ch.handler.LastQueue()
+	if m, ok := c.method.(*frame.QueueDeclare); ok {
+		last = vhost.Clean(m.Queue)
+	}
+	defer ch.handler.SetLastQueue(last)
+	if c.repeatable.batch == ch.batch {
+		return nil
+	}
+	c.repeatable.batch = ch.batch
+	err := ch.declare(ctx, c)
+	if err == nil || channel.ErrorOf(err).Code != frame.NotFound {
+		return err
+	}
+	// An end of the binding may have been deleted after the early answer, which is no fault of the client.
+	for _, end := range c.owedBy.endsOf(c.method) {
+		if _, err := ch.handler.Declare(ctx, end); err != nil {
+			return err
+		}
+	}
+	return ch.declare(ctx, c)
+}

@@ -1,0 +1,158 @@
+package amqp
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+const readTime = 4 * time.Millisecond
+
+var (
+	declareA = &frame.QueueDeclare{Queue: "a"}
+	declareB = &frame.QueueDeclare{Queue: "b"}
+	bindA    = &frame.QueueBind{Queue: "a", Exchange: "x"}
+)
+
+// failDeclarations makes each declaration take readTime, and the next ones fail with the given errors.
+func (s *scene) failDeclarations(errs ...error) {
+	s.set(func() {
+		s.declaring = func(frame.Method) (err error) {
+			time.Sleep(readTime)
+			if len(errs) > 0 {
+				err, errs = errs[0], errs[1:]
+			}
+			return err
+		}
+	})
+}
+
+// isEarly sends a declaration, and reports whether its answer comes at once.
+func (c *rawClient) isEarly(m frame.Method) bool {
+	begin := time.Now()
+	c.send(1, m)
+	require.Equal(c, m.ID()+1, causeOf(c.frame()))
+	return time.Since(begin) == 0
+}
+
+// repeat is like isEarly, and then publishes.
+func (c *rawClient) repeat(m frame.Method) bool {
+	early := c.isEarly(m)
+	c.write(message(1, "a", "x"))
+	synctest.Wait()
+	return early
+}
+
+// withStreak plays with a client whose next declaration is the first that may be answered early.
+func withStreak(t *testing.T, play func(s *scene, c *rawClient)) {
+	withScene(t, 10, func(s *scene) {
+		s.failDeclarations()
+		c := s.connect(frame.ConnectionTuneOk{})
+		c.open(2)
+		all := []frame.Method{declareA, declareB, bindA}
+		for i := range len(all) + exactRepeats {
+			require.False(s, c.repeat(all[i%len(all)]))
+		}
+		s.happened()
+		play(s, c)
+	})
+}
+
+func TestRepeatedDeclarationsShareOnlyAReadThatBeginsAfterThem(t *testing.T) {
+	withStreak(t, func(s *scene, c *rawClient) {
+		for _, m := range []frame.Method{declareA, declareA, declareB, declareA} {
+			require.True(s, c.repeat(m))
+		}
+		c.write(message(2, "other", "x"))
+		require.Empty(s, s.happened())
+		time.Sleep(time.Second)
+		want := append(slices.Repeat([]string{"queue.declare", "publish a x"}, 3), "publish a x", "publish other x")
+		require.Equal(s, want, s.happened())
+		require.Equal(s, "a", fakeHandler{s: s}.LastQueue())
+	})
+}
+
+func TestADeclarationWaitsForTheClusterAgain(t *testing.T) {
+	selecting := func(m frame.Method) func(*scene, *rawClient) {
+		return func(_ *scene, c *rawClient) {
+			c.send(1, m)
+			for range 2 * exactRepeats {
+				c.repeat(declareA)
+			}
+		}
+	}
+	for name, before := range map[string]func(*scene, *rawClient){
+		"without a publish":   func(_ *scene, c *rawClient) { c.isEarly(declareA) },
+		"after a pause":       func(*scene, *rawClient) { time.Sleep(answerLife) },
+		"after a purge":       func(_ *scene, c *rawClient) { c.send(2, &frame.QueuePurge{}) },
+		"after an ack":        func(_ *scene, c *rawClient) { c.send(1, &frame.BasicAck{}) },
+		"after a passive one": func(_ *scene, c *rawClient) { c.repeat(&frame.QueueDeclare{Queue: "a", Passive: true}) },
+		"with confirms":       selecting(&frame.ConfirmSelect{}),
+		"in a transaction":    selecting(&frame.TxSelect{}),
+		"while blocked": func(s *scene, c *rawClient) {
+			s.options.blocked("low on disk")
+			next[*frame.ConnectionBlocked](c, 0)
+		},
+		"if too much is owed": func(s *scene, c *rawClient) {
+			for range owedMax / 2 {
+				require.True(s, c.repeat(declareA))
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStreak(t, func(s *scene, c *rawClient) {
+				before(s, c)
+				require.False(s, c.isEarly(declareA))
+			})
+		})
+	}
+}
+
+func TestPublishesBehindAnEarlyAnswerSurviveEachClose(t *testing.T) {
+	for name, end := range map[string]func(*scene, *rawClient){
+		"channel": func(_ *scene, c *rawClient) {
+			c.send(1, &frame.ChannelClose{})
+			next[*frame.ChannelCloseOk](c, 1)
+		},
+		"connection": func(_ *scene, c *rawClient) {
+			c.send(0, &frame.ConnectionClose{})
+			next[*frame.ConnectionCloseOk](c, 0)
+		},
+		"socket": func(_ *scene, c *rawClient) {
+			c.hangUp()
+			time.Sleep(time.Second)
+		},
+		"shutdown": func(s *scene, c *rawClient) {
+			s.options.ended(errStopping)
+			c.wantClose(frame.ConnectionForced, "shutdown")
+		},
+		"refused declaration": func(s *scene, c *rawClient) {
+			s.failDeclarations(frame.Errorf(frame.AccessRefused, "revoked"))
+			c.wantChannelClose(1, frame.AccessRefused, "revoked")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStreak(t, func(s *scene, c *rawClient) {
+				for range 5 {
+					require.True(s, c.repeat(declareA))
+				}
+				end(s, c)
+				require.Len(s, slices.DeleteFunc(s.happened(), func(e string) bool { return e != "publish a x" }), 5)
+			})
+		})
+	}
+}
+
+func TestABindThatWasAnsweredEarlyDeclaresItsDeletedQueue(t *testing.T) {
+	withStreak(t, func(s *scene, c *rawClient) {
+		s.failDeclarations(frame.Errorf(frame.NotFound, "no queue"))
+		require.True(s, c.repeat(bindA))
+		time.Sleep(time.Second)
+		require.Equal(s, []string{"queue.declare", "queue.bind", "publish a x"}, s.happened())
+	})
+}
