@@ -73,6 +73,7 @@ type connection struct {
 
 	changes gate         // of queued, blocked and the owed commands
 	queued  atomic.Int64 // bytes of the commands that wait in channels
+	owed    atomic.Int32 // owed commands that have not run yet: see repeats.go
 	blocked atomic.Bool  // by the broker
 	alarmed atomic.Bool  // blocked for an alarm or a held queue, not for a rate
 
@@ -221,6 +222,9 @@ func (c *connection) isEvicted() bool {
 func (c *connection) limitClosing() {
 	select {
 	case <-c.hurried:
+		if c.failure.Load() == nil {
+			c.awaitOwed()
+		}
 		defer time.AfterFunc(workTimeout, c.stopWork).Stop()
 		defer time.AfterFunc(cleanupTimeout, c.giveUp).Stop()
 		<-c.cleanup.Done()

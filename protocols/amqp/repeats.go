@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
@@ -29,6 +28,8 @@ const (
 	answerLife = 100 * time.Millisecond
 	// owedMax is the number of owed commands from which a declaration waits for the cluster again.
 	owedMax = 512
+	// owedTimeout is how long owed commands delay the timeouts of a lost connection.
+	owedTimeout = 30 * time.Second
 	// A streak has at most so many different declarations, of at most so many bytes each.
 	repeatablesMax     = 16
 	repeatableBytesMax = 512
@@ -37,7 +38,6 @@ const (
 // streak is a sequence of declarations and publishes on one channel.
 type streak struct {
 	channel *openChannel
-	owed    atomic.Int32 // commands that have not run yet
 
 	mu         sync.Mutex
 	known      map[string]*repeatable // by the bytes of the method
@@ -76,11 +76,20 @@ func isRepeatable(method frame.Method) bool {
 
 // endStreak waits for the owed commands. The reader calls it before it submits any command outside the streak.
 func (c *connection) endStreak() {
-	if s := c.streak; s != nil {
+	if c.streak != nil {
 		c.streak = nil
 		c.shared.Inflow.Arrived()
-		c.changes.await(c.ending, func() bool { return s.owed.Load() == 0 })
+		c.changes.await(c.ending, c.owesNothing)
 	}
+}
+
+func (c *connection) owesNothing() bool { return c.owed.Load() == 0 }
+
+// awaitOwed lets the owed commands of a client that has left outlast an election.
+func (c *connection) awaitOwed() {
+	ctx, cancel := context.WithTimeout(c.port.stopping, owedTimeout)
+	defer cancel()
+	c.changes.await(ctx.Done(), c.owesNothing)
 }
 
 // notePublish adds a publish to the streak or ends the streak, on the reader.
@@ -93,7 +102,7 @@ func (ch *openChannel) notePublish(publish *command) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.publishes++
-	if s.unanswered == 0 && s.owed.Load() > 0 {
+	if s.unanswered == 0 && !ch.conn.owesNothing() {
 		s.owe(publish)
 	}
 }
@@ -139,12 +148,13 @@ func (s *streak) add(cmd *command, payload []byte) bool {
 }
 
 func (s *streak) mayAnswerEarly() bool {
-	return s.repeats > exactRepeats && s.unanswered == 0 && s.owed.Load() < owedMax && !s.channel.conn.blocked.Load()
+	c := s.channel.conn
+	return s.repeats > exactRepeats && s.unanswered == 0 && c.owed.Load() < owedMax && !c.blocked.Load()
 }
 
 func (s *streak) owe(cmd *command) {
 	cmd.owedBy = s
-	s.owed.Add(1)
+	s.channel.conn.owed.Add(1)
 }
 
 // endsOf returns the streak's declarations of the queues and exchanges that a binding names.
@@ -188,7 +198,7 @@ func (ch *openChannel) declare(ctx context.Context, c command) error {
 
 // runOwed runs an owed command, unless an earlier publish has failed.
 func (ch *openChannel) runOwed(ctx context.Context, c command) {
-	defer c.owedBy.owed.Add(-1)
+	defer ch.conn.owed.Add(-1)
 	if f := ch.failure.Load(); ch.finished || (f != nil && f.cause == new(frame.BasicPublish).ID()) {
 		return
 	}

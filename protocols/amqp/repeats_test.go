@@ -156,3 +156,23 @@ func TestABindThatWasAnsweredEarlyDeclaresItsDeletedQueue(t *testing.T) {
 		require.Equal(s, []string{"queue.declare", "queue.bind", "publish a x"}, s.happened())
 	})
 }
+
+// A script may end without closing while the cluster has no leader. Without early answers it would have waited.
+func TestALostConnectionWaitsLongerForWhatItOwes(t *testing.T) {
+	withStreak(t, func(s *scene, c *rawClient) {
+		work, elected := s.options.shared.Context, make(chan struct{})
+		defer close(elected)
+		s.set(func() {
+			s.declaring = func(frame.Method) error {
+				<-elected
+				return nil
+			}
+		})
+		require.True(s, c.repeat(declareA))
+		c.hangUp()
+		time.Sleep(20 * time.Second)
+		require.NoError(s, work.Err())
+		time.Sleep(time.Minute)
+		require.Error(s, work.Err())
+	})
+}
