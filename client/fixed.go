@@ -40,7 +40,8 @@ const (
 //   - ErrDenied if the node refuses its login;
 //   - ErrNoLeader if a shard that it uses could not be reached for FixedSessionOutage.
 //
-// Dial returns ErrLimit at once if the user or the node has too many connections.
+// Dial returns ErrLimit at once if the user or the node has too many connections. A Take without a wait
+// returns ErrLocked for the queue of another session even if it is empty.
 //
 // onBlocked, which may be nil, gets the reason when publishes begin to wait for a held queue, an alarm or a rate,
 // and "" when they go on. It must not block and must not call the Conn. Its calls never overlap.

@@ -38,7 +38,7 @@ type TakeOptions struct {
 	Collect time.Duration
 
 	// NoWatch writes a log entry at once, instead of first asking whether a message is ready. Then an
-	// empty queue also checks its owner and counts as used. It cannot be combined with Wait or Collect.
+	// empty queue also checks its owner. It cannot be combined with Wait or Collect.
 	NoWatch bool
 
 	// Memory lets many takes share a limit of memory, of which those that wait for a message hold nothing. It may be nil.
@@ -174,7 +174,9 @@ func (c *Conn) takeFirst(ctx context.Context, queue string, o *TakeOptions) ([]T
 			return nil, err
 		}
 		taken, more, err := c.takeOnce(ctx, queue, o)
-		c.watches.took(queue, more) // if more are ready, the next take need not ask first
+		// If more are ready, the next take need not ask first. A gateway expects more after any message, because
+		// its next take can share the entry of the ack.
+		c.watches.took(queue, more || (c.opts.fixed && len(taken) > 0))
 		// A take gets nothing if another client was faster. Then wait again, while there is time.
 		if err != nil || len(taken) > 0 || !time.Now().Before(end) {
 			return taken, err

@@ -117,10 +117,20 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, want int, wait t
 	return false, nil
 }
 
-// ask reports whether a take would get something now, or the queue is gone.
+// ask reports whether a take is worth a log entry now.
 func (s *watches) ask(ctx context.Context, queue string, want int) (ready bool, err error) {
-	r, err := s.send(ctx, transport.Watch{Queue: queue, Want: uint32(want)}, nil)
-	return r.Messages > 0 || r.Gone, err
+	m := transport.Watch{Queue: queue, Want: uint32(want)}
+	if !s.conn.opts.fixed {
+		r, err := s.send(ctx, m, nil)
+		return r.Messages > 0 || r.Gone, err
+	}
+	if !s.conn.window.isEmpty() { // a Watch would overtake the publishes on other channels of a gateway's client
+		return true, nil
+	}
+	// A gateway must report the lock of an empty queue too. An older node does not check it, so then the take does.
+	m.Session = s.conn.owner.current().id
+	r, err := s.send(ctx, m, nil)
+	return err == nil && !r.Unlocked, err
 }
 
 // send sends a Watch, also again after a failover, and returns its answer. If w is not nil, the Watch
@@ -276,7 +286,7 @@ func (s *watches) answer(q *queueWatch, r transport.WatchReply, err error) {
 	}
 }
 
-// took notes whether a take has left ready messages in its queue.
+// took notes whether the next take of a queue will probably get messages.
 func (s *watches) took(queue string, more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -112,6 +112,16 @@ func TestCallersShareAWatchAndTheOldestAreWoken(t *testing.T) {
 	})
 }
 
+func TestAGatewayTakesIfAnOlderNodeHasNotCheckedTheLock(t *testing.T) {
+	withFakeLeader(t, func(t *testing.T, l *fakeLeader) {
+		gateway := l.cluster.connect(WithFixedSession(nil))
+		defer gateway.Close()
+		ready, err := gateway.awaitMessages(t.Context(), "q", 1, 0)
+		require.NoError(t, err)
+		require.True(t, ready)
+	})
+}
+
 func TestTakesOfALongQueueNeedNoWatch(t *testing.T) {
 	withFakeLeader(t, func(t *testing.T, l *fakeLeader) {
 		skips := func(want bool) {

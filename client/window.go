@@ -61,6 +61,13 @@ func (w *window) seal() <-chan struct{} {
 	return w.barrier.seal()
 }
 
+// isEmpty reports whether no message is in flight.
+func (w *window) isEmpty() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.total.messages == 0
+}
+
 // wakeBlocked wakes one goroutine of each outbox that waits for the window. The mutex is held.
 func (w *window) wakeBlocked() {
 	if w.blocked == 0 {

@@ -303,7 +303,8 @@ type Query struct {
 	Body    []byte // BrowseQuery, TraceQuery, TimelineQuery, or empty
 	Partial bool   // a list of queues or topics may lack the shards that do not answer
 
-	WithQueue bool // for "labels": set LabelList.Queue
+	WithQueue bool     // for "labels": set LabelList.Queue
+	Session   [16]byte // with WithQueue: the session for LabelList.SkipTouch
 }
 
 // Values of Query.Kind, with the type of the QueryReply's body.

@@ -41,7 +41,8 @@ type LabelList struct {
 
 	// Added later:
 
-	Queue *api.QueueInfo // if Query.WithQueue is set, and the nodes know that field
+	Queue     *api.QueueInfo // if Query.WithQueue is set, and the nodes know that field
+	SkipTouch bool           // with Queue: a QueueTouch of Query.Session would succeed and change nothing
 }
 
 func (l LabelList) AppendTo(dst []byte) []byte   { return appendBody(dst, &l) }

@@ -10,12 +10,20 @@ type Watch struct {
 	Queue  string
 	WaitMs uint32 // at most api.MaxWatchMillis; 0: only ask
 	Want   uint32 `body:"required"` // messages that the client would take now; 0: only end the waiting Watch
+
+	// Added later:
+
+	Session [16]byte // without a wait: also ask for a take if the queue is locked for this session; zero: none
 }
 
 // WatchReply answers a Watch. It is zero if the wait has passed without a message.
 type WatchReply struct {
 	Messages uint32 // at most Watch.Want; for a moment the leader wakes no other watch for them
 	Gone     bool   `body:"required"` // the shard has no such queue; a take gets the exact error
+
+	// Added later:
+
+	Unlocked bool // there are no messages, and the leader has checked Watch.Session
 }
 
 // PeerWatch passes a Watch on to the leader of its group. With Want 0 it withdraws the PeerWatch

@@ -67,6 +67,50 @@ var everyday = map[string]func(m *meter){
 			d = m.get()
 		})
 	},
+	"empty gets": func(m *meter) {
+		own, consumed := m.declareTemporary()
+		m.publish()
+		m.get() // stays leased
+		m.must(second(m.node.Conn.Publish(m.t.Context(), m.name, client.Message{Delay: time.Hour})))
+		m.expect(cost{0, 0, 3}, nil, func() { m.getNothing(m.name, own, consumed) })
+	},
+	"get of a paused queue on a new channel": func(m *meter) {
+		m.publish()
+		m.must(m.node.Conn.PauseQueue(m.t.Context(), m.name))
+		conn := m.connect()
+		m.expect(cost{0, 0, 1}, func() { m.Channel = amqptest.Channel(m.t, conn) }, func() { m.getNothing(m.name) })
+		m.must(conn.Close())
+	},
+	"ack, two empty gets and a get": func(m *meter) {
+		own, consumed := m.declareTemporary()
+		m.publish()
+		d := m.get()
+		m.expect(cost{2, 2, 2}, m.publishElsewhere, func() {
+			m.must(d.Ack(false))
+			m.getNothing(own, consumed)
+			time.Sleep(5 * time.Millisecond) // as between zones, the get is too late for the commit of the ack
+			d = m.get()
+		})
+	},
+	"keep an expiring queue alive": func(m *meter) {
+		m.name += "-expiring"
+		declare := func() { m.must(declareQueue(m.name, expiring)(m.Channel)) }
+		declare()
+		m.expect(cost{1, 1, 1}, nil, declare)
+		m.expect(cost{1, 1, 0}, nil, func() { m.getNothing(m.name) })
+		m.expect(cost{1, 1, 0}, nil, m.take)
+	},
+	"declare temporary queues that are in use": func(m *meter) {
+		own, consumed := m.declareTemporary()
+		m.expect(cost{0, 0, 2}, nil, func() {
+			m.must(second(m.QueueDeclare(own, false, false, true, false, nil)))
+			m.must(declareQueue(consumed, expiring)(m.Channel))
+		})
+	},
+	"empty take": func(m *meter) { m.expect(cost{0, 0, 1}, nil, m.take) },
+	"SQS empty receive": func(m *meter) {
+		m.expect(cost{0, 0, 1}, nil, func() { m.sqs("ReceiveMessage", `"WaitTimeSeconds":0`) })
+	},
 	"publish, then ack": func(m *meter) {
 		deliveries := m.consume(m.name, 1)
 		m.publish()
@@ -248,6 +292,27 @@ func (m *meter) get() amqp.Delivery {
 	return d
 }
 
+func (m *meter) getNothing(queues ...string) {
+	for _, queue := range queues {
+		_, found, err := m.Get(queue, false)
+		m.must(err)
+		require.False(m.t, found)
+	}
+}
+
+func (m *meter) take() { m.must(second(m.node.Conn.Take(m.t.Context(), m.name, client.TakeOptions{}))) }
+
+var expiring = amqp.Table{"x-expires": int32(3_600_000)}
+
+// declareTemporary declares an exclusive queue, and an expiring queue with a consumer.
+func (m *meter) declareTemporary() (own, consumed string) {
+	own, consumed = m.name+"-own", m.name+"-consumed"
+	m.must(second(m.QueueDeclare(own, false, false, true, false, nil)))
+	m.must(declareQueue(consumed, expiring)(m.Channel))
+	m.consume(consumed, 1)
+	return own, consumed
+}
+
 func (m *meter) sqs(action, field string) []byte {
 	return m.request(http.MethodPost, m.node.Node.URL, http.Header{"X-Amz-Target": {"AmazonSQS." + action}},
 		fmt.Sprintf(`{"QueueUrl":"%s/123456789012/%s",%s}`, m.node.Node.URL, m.name, field))
@@ -277,6 +342,32 @@ func TestAGetFindsTheMessageThatTheAckBeforeItFrees(t *testing.T) {
 			m.must(d.Ack(false))
 		}
 	}
+}
+
+func TestAnIdlePollerSeesEachChangeOfItsQueue(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	m := &meter{Channel: n.Channel(), t: t, node: n, name: "q"}
+	m.must(declareQueue("q", nil)(m.Channel))
+	for range 10 {
+		m.getNothing("q", "q")
+		m.must(m.Publish("", "q", false, false, amqp.Publishing{}))
+		d := m.get()
+		m.getNothing("q", "q")
+		m.must(d.Nack(false, true))
+		m.must(m.get().Ack(false))
+		m.getNothing("q", "q")
+		m.must(second(n.Conn.Publish(t.Context(), "q", client.Message{Delay: 5 * time.Millisecond})))
+		time.Sleep(7 * time.Millisecond)
+		m.must(m.get().Ack(false))
+	}
+	m.getNothing("q", "q")
+	m.must(n.Conn.DeleteQueue(t.Context(), "q"))
+	_, _, err := n.Channel().Get("q", false)
+	amqptest.RequireError(t, err, amqp.NotFound, "q")
+	m.must(second(n.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{Owned: true})))
+	_, _, err = m.Get("q", false)
+	amqptest.RequireError(t, err, amqp.ResourceLocked, "q")
 }
 
 func TestBindingAgainKeepsTheRulesOfABind(t *testing.T) {

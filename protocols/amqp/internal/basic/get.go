@@ -31,18 +31,18 @@ type getter struct {
 }
 
 // take leases a message, behind the settles of earlier gets. It does not wait for their answers, so that an ack
-// and the next get share an entry.
+// and the next get share an entry. An idle queue costs no entry, because the client asks the leader first.
 func (g *getter) take(ctx context.Context, queue string) (taken []client.Taken, _ error) {
 	once := func() (err error) {
-		taken, err = g.link.Client.Take(ctx, queue, client.TakeOptions{Lease: getLease, NoWatch: true})
+		taken, err = g.link.Client.Take(ctx, queue, client.TakeOptions{Lease: getLease})
 		return err
 	}
 	if err := g.leases.unsent.wait(ctx); err != nil {
 		return nil, err
 	}
-	settling := g.leases.unanswered.count.Load() > 0
+	settling := g.leases.isSettling(queue)
 	err := channel.WhileDetached(ctx, once)
-	if err == nil && len(taken) == 0 && settling { // a busy shard may have put off an ack that frees the next message
+	if err == nil && len(taken) == 0 && settling { // an ack that was not applied yet may free the next message
 		if err = g.leases.unanswered.wait(ctx); err == nil {
 			err = channel.WhileDetached(ctx, once)
 		}
@@ -67,7 +67,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 		return nil
 	}
 	t := &taken[0]
-	g.leases.hold(t.Handle)
+	g.leases.hold(t.Handle, from.native)
 	g.grouped = g.grouped || t.GroupKey != ""
 	from.quorum = t.Attempt > 1 && g.queues.IsQuorum(ctx, from.native)
 	c := from.contentOf(&t.Message, t.Attempt, t.Failures)
@@ -87,11 +87,13 @@ type takenLeases struct {
 	check      func(error) // gets the result of each settle
 
 	mu      sync.Mutex
-	held    map[client.Handle]struct{}
-	timer   *time.Timer // of the next extension; nil if none is planned
+	held    map[client.Handle]string // the queue of each lease
+	timer   *time.Timer              // of the next extension; nil if none is planned
 	queued  []client.Settlement
 	ending  []*job // of the queued settlements
 	sending bool   // a goroutine sends the queued settlements
+
+	queuedFor, sentFor []string // the queues of the queued and of the sent settles
 }
 
 func (l *takenLeases) count() int {
@@ -100,14 +102,21 @@ func (l *takenLeases) count() int {
 	return len(l.held)
 }
 
+// isSettling reports whether a settle for a queue may be unanswered.
+func (l *takenLeases) isSettling(queue string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Contains(l.queuedFor, queue) || slices.Contains(l.sentFor, queue)
+}
+
 // hold extends a lease from now on.
-func (l *takenLeases) hold(h client.Handle) {
+func (l *takenLeases) hold(h client.Handle, queue string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.held == nil {
-		l.held = map[client.Handle]struct{}{}
+		l.held = map[client.Handle]string{}
 	}
-	l.held[h] = struct{}{}
+	l.held[h] = queue
 	if l.timer == nil {
 		l.timer = time.AfterFunc(extendEvery, l.extend)
 	}
@@ -138,6 +147,7 @@ func (l *takenLeases) extend() {
 func (l *takenLeases) settle(u *unacked, how action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.queuedFor = append(l.queuedFor, l.held[u.handle])
 	delete(l.held, u.handle)
 	if u.job != nil {
 		l.ending = append(l.ending, u.job)
@@ -179,6 +189,7 @@ func (l *takenLeases) next() (list []client.Settlement, jobs []*job) {
 	defer l.mu.Unlock()
 	list, l.queued = l.queued, nil
 	jobs, l.ending = l.ending, nil
+	l.sentFor, l.queuedFor = l.queuedFor, l.sentFor[:0]
 	l.sending = len(list) > 0
 	return list, jobs
 }

@@ -63,9 +63,9 @@ func TestAConsumerReportsItsUnackedBytes(t *testing.T) {
 func TestTheChannelWithTheMostUnackedGetsIsReported(t *testing.T) {
 	var s Shared
 	for _, gets := range []int{1, maxGets, 2} {
-		leases := &takenLeases{held: map[client.Handle]struct{}{}}
+		leases := &takenLeases{held: map[client.Handle]string{}}
 		for i := range gets {
-			leases.held[client.Handle(strconv.Itoa(i))] = struct{}{}
+			leases.held[client.Handle(strconv.Itoa(i))] = "q"
 		}
 		s.open.add(&Channel{getter: &getter{leases: leases}, consumers: &consumers{}})
 	}
