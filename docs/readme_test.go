@@ -22,7 +22,7 @@ func TestReadmeFigures(t *testing.T) {
 		`send each other (\S+) bytes`:              `\n\| FerryMQ, AMQP \| N \|`,
 		`byte of JSON, and (\S+) with`:             `#compress-the-traffic-between-zones\) \| N \|`,
 		`confirmed again after (\S+) ms`:           `failover takes N ms in the median`,
-		`five million waiting messages in (\S+) M`: `five million waiting messages \| N MiB`,
+		`two million waiting messages in (\S+) M`: `two million waiting messages \| N MiB`,
 	} {
 		if figure := regexp.MustCompile(sentence).FindStringSubmatch(readme); assert.NotNil(t, figure, sentence) {
 			assert.Regexp(t, strings.Replace(row, "N", regexp.QuoteMeta(figure[1]), 1), table)
