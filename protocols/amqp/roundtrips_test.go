@@ -67,6 +67,15 @@ var everyday = map[string]func(m *meter){
 			d = m.get()
 		})
 	},
+	"nack, and get from another queue": func(m *meter) { // only the first get could overtake a dead letter
+		own, _ := m.declareTemporary()
+		m.publish()
+		var d amqp.Delivery
+		m.expect(cost{2, 2, 1}, func() { d = m.get() }, func() {
+			m.must(d.Nack(false, true))
+			m.getNothing(own, own)
+		})
+	},
 	"empty gets": func(m *meter) {
 		own, consumed := m.declareTemporary()
 		m.publish()

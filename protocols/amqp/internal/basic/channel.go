@@ -44,6 +44,7 @@ type Channel struct {
 	tx        *transaction // nil before tx.select
 	settling  []unacked    // reused by each settle
 	getWaits  bool         // a settle other than the ack of a get may be unanswered
+	nacked    bool         // there was a settle other than an ack since the last get
 	nackedGet bool         // the last settle other than an ack was of a get
 }
 
@@ -137,8 +138,9 @@ func (c *Channel) get(ctx context.Context, m *frame.BasicGet) error {
 	if err := flush(ctx); err != nil {
 		return err
 	}
-	c.getWaits = false
-	return c.getter.get(ctx, m)
+	afterNack := c.nacked
+	c.getWaits, c.nacked = false, false
+	return c.getter.get(ctx, m, afterNack)
 }
 
 // cancel serves basic.cancel. It returns the consumer's held rejects when the consumer can no longer get them again.
@@ -200,6 +202,7 @@ func (c *Channel) applyInOrder(ctx context.Context, list []unacked, how action) 
 // apply settles removed messages, after the channel's earlier publishes.
 func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
 	c.getWaits = c.getWaits || how != ack || slices.ContainsFunc(list, func(u unacked) bool { return u.consumer != nil })
+	c.nacked = c.nacked || how != ack
 	markSettling(list)
 	lowerCredit(ctx, list)
 	prefetched := c.mayBePrefetched(list, how)

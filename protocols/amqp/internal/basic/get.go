@@ -32,9 +32,10 @@ type getter struct {
 
 // take leases a message, behind the settles of earlier gets. It does not wait for their answers, so that an ack
 // and the next get share an entry. An idle queue costs no entry, because the client asks the leader first.
-func (g *getter) take(ctx context.Context, queue string) (taken []client.Taken, _ error) {
+// After a nack it does not ask, because the question would overtake the entry that forwards a dead letter.
+func (g *getter) take(ctx context.Context, queue string, afterNack bool) (taken []client.Taken, _ error) {
 	once := func() (err error) {
-		taken, err = g.link.Client.Take(ctx, queue, client.TakeOptions{Lease: getLease})
+		taken, err = g.link.Client.Take(ctx, queue, client.TakeOptions{Lease: getLease, NoWatch: afterNack})
 		return err
 	}
 	if err := g.leases.unsent.wait(ctx); err != nil {
@@ -50,7 +51,7 @@ func (g *getter) take(ctx context.Context, queue string) (taken []client.Taken, 
 	return taken, err
 }
 
-func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
+func (g *getter) get(ctx context.Context, m *frame.BasicGet, afterNack bool) error {
 	from, err := sourceOf(g.link, g.queues, m.Queue)
 	if err != nil {
 		return err
@@ -58,7 +59,7 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 	if g.leases.count() >= maxGets {
 		return frame.Errorf(frame.PreconditionFailed, "this channel has %d unacked messages from basic.get, which is its limit", maxGets)
 	}
-	taken, err := g.take(ctx, from.native)
+	taken, err := g.take(ctx, from.native, afterNack)
 	if err != nil {
 		return from.errorOf(g.link, err)
 	}
