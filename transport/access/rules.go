@@ -91,6 +91,16 @@ type Principal struct {
 	Token string // ID of the token or password; "" with a certificate or without credentials
 	// Certificate is set if the login was by certificate, and ends when the user's are refused.
 	Certificate bool
+	// Identity is set if the login was by single sign-on.
+	Identity Identity
+}
+
+// Identity is a person or program that an OpenID Connect issuer has vouched for.
+type Identity struct {
+	Issuer  string
+	Subject string
+	Name    string // for the audit log and for people, such as an email address
+	Expires int64  // the end of the login in Unix seconds, with the leeway for clocks
 }
 
 // Rules are a compiled document. They never change, so all goroutines may use them.

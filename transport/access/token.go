@@ -135,9 +135,12 @@ func (r *Rules) verifyProof(p Principal, proof []byte, now time.Time) error {
 	return nil
 }
 
-// Valid reports whether the user of a principal still exists, and its token, password or certificate is
-// still accepted.
+// Valid reports whether the user of a principal still exists, and its token, password, certificate or
+// identity is still accepted.
 func (r *Rules) Valid(p Principal, now time.Time) bool {
+	if p.Identity != (Identity{}) && now.Unix() >= p.Identity.Expires {
+		return false
+	}
 	u := r.users[p.User]
 	if p.Token == "" {
 		return u != nil && !(p.Certificate && r.RefusesCertificates(p.User))
