@@ -82,7 +82,8 @@ func (c *caller) sessionPrincipal() string {
 
 // Authenticate returns the principal of a client, and audits a failure. The error is a
 // *transport.Error: CodeNoLeader while this node does not know the users, CodeBusy or CodeShuttingDown if it
-// cannot hash a password, otherwise CodeDenied. After too many failed logins, CodeDenied has a RetryAfterMs.
+// cannot hash a password or lacks the keys for a JWT, otherwise CodeDenied.
+// After too many failed logins, CodeDenied has a RetryAfterMs.
 // A password may wait long for its hash, so the caller must not count that time against the client.
 func (b *Broker) Authenticate(c Credentials, protocol Protocol, remote string) (access.Principal, error) {
 	if c == (Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}) { // the certificate and nothing else
@@ -100,21 +101,23 @@ func (b *Broker) Authenticate(c Credentials, protocol Protocol, remote string) (
 	switch {
 	case c.Signature != nil:
 		p, wait, err = verifySignature(&b.o, &b.failures, rules, c.Signature, remote)
+	case c.Named != nil && b.IsJWT(c.Named.Secret):
+		p, wait, err = b.verifyNamedJWT(rules, c.Named, remote)
 	case c.Named != nil:
 		p, wait, err = b.passwords.verify(rules, c.Named, remote)
-		// The password could not be hashed now. That is no failed login, so it is not audited.
-		if _, undecided := errors.AsType[*transport.Error](err); undecided {
-			return access.Principal{}, err
-		}
-		// A password may be limited to some protocols: its scope. The secret may also have been a token, which has
-		// none.
-		if err == nil && rules.ByPassword(p) {
-			err = checkScope(rules.Password(c.Named.Name), protocol)
-		}
+	case b.IsJWT(c.Token):
+		p, err = b.verifyJWT(rules, c.Token)
 	case c.Token.IsZero():
 		p, err = verifyRole(rules, c.Role)
 	default:
 		p, wait, err = b.failures.verify(rules, c.Token, remote, time.Now())
+	}
+	if isUndecided(err) { // no failed login, so it is not audited
+		return access.Principal{}, err
+	}
+	// A password may be limited to some protocols: its scope. The secret may also have been a token, which has none.
+	if err == nil && c.Named != nil && rules.ByPassword(p) {
+		err = checkScope(rules.Password(c.Named.Name), protocol)
 	}
 	if err == nil {
 		return p, nil
@@ -123,6 +126,12 @@ func (b *Broker) Authenticate(c Credentials, protocol Protocol, remote string) (
 	e := transport.Errorf(api.CodeDenied, "%v", err)
 	e.RetryAfterMs = uint32((wait + time.Millisecond - 1).Milliseconds()) // rounded up
 	return access.Principal{}, e
+}
+
+// isUndecided reports whether a secret could not be checked now.
+func isUndecided(err error) bool {
+	_, undecided := errors.AsType[*transport.Error](err)
+	return undecided
 }
 
 // AwaitReady returns the current rules, or why the node can serve no new client: it does not know the users,

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -63,6 +64,10 @@ type Options struct {
 	PasswordsWithoutTLS bool
 	// TokensWithoutTLS does the same for a token that is sent as a password.
 	TokensWithoutTLS bool
+
+	// VerifyJWT returns the principal of a JWT, whose user need not exist. Its error is a *transport.Error if it
+	// cannot judge the JWT now. Any goroutine calls it. Nil: the node has no single sign-on.
+	VerifyJWT func(context.Context, access.Secret) (access.Principal, error)
 
 	// OnRules is called by one goroutine, after a change of users and several times a second. It gets the rules
 	// that this node uses now, whether the cluster has users, and in open the result of Broker.OpenToAll.

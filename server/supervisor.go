@@ -174,6 +174,7 @@ func (s *Supervisor) run(n *node) {
 		s.becomeReady(ctx)
 		s.watchLocalUsers(ctx)
 	})
+	background.Go(func() { s.security.issuers.Run(ctx) })
 	background.Go(func() { s.watchLimits(ctx) })
 	background.Go(func() { s.watchPolicies(ctx) })
 	err := s.supervise(n)

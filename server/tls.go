@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/server/oidc"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
@@ -32,6 +33,7 @@ const (
 // security has the certificates and keys of a process. Only the supervisor's goroutine
 // changes it.
 type security struct {
+	issuers  *oidc.Verifier
 	conf     *config.Config
 	log      *slog.Logger
 	refusals *transport.LimitedLog // of all ports
@@ -46,7 +48,11 @@ type security struct {
 
 // loadSecurity reads the certificates and cluster keys. The caller closes refusals.
 func loadSecurity(c *config.Config, log *slog.Logger) (_ *security, err error) {
-	s := &security{conf: c, log: log, refusals: transport.NewLimitedLog(log)}
+	issuers, err := oidc.New(c.Issuers(), c.Data, log)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrSecurity, err)
+	}
+	s := &security{issuers: issuers, conf: c, log: log, refusals: transport.NewLimitedLog(log)}
 	s.notReloaded.Store("")
 	if s.keys, err = readKeys(c); err != nil {
 		return nil, err

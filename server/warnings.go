@@ -22,6 +22,7 @@ const (
 	warningExpiry    = "certificate_expires"
 	warningToken     = "token_expires"
 	warningReload    = "reload_failed"
+	warningIssuer    = "oidc_keys_stale"
 	warningMany      = "many_replicas"
 	warningRecovered = "shard_recovered"
 )
@@ -79,6 +80,11 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	if reason := n.security.notReloaded.Load().(string); reason != "" {
 		add(warningReload, reloadProblem+" ("+reason+")", "correct the files, or the next start fails")
 	}
+	for _, s := range n.security.issuers.Statuses() {
+		if s.Problem != "" {
+			add(warningIssuer, s.Problem, issuerRemedy)
+		}
+	}
 	if problem := manyReplicas(len(n.cluster.Groups())); problem != "" {
 		add(warningMany, problem, "add nodes and run ferry cluster rebalance, or use fewer shards")
 	}
@@ -114,7 +120,7 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while this node ne
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningRefused: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningRefused: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningIssuer: 0, warningMany: 0, warningRecovered: 0}
 	values[health.WarningNearLimit], values[health.WarningOutdated] = 0, 0
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
@@ -124,4 +130,5 @@ func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
 	}
 	n.tokens.collect(ch)
+	n.collectIssuers(ch)
 }

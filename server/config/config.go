@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/internal/sys/memory"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/server/oidc"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -66,6 +67,9 @@ type Config struct {
 	PasswordsWithoutTLS bool // also from other machines
 	TokensWithoutTLS    bool // and the signatures of SQS, also from other machines
 
+	OIDC        oidc.Settings   // of the flags; see Issuers
+	OIDCIssuers []oidc.Settings // of the file
+
 	AuditLog string // file; "": the log
 
 	LogStore      string // LogStoreWAL or LogStoreBolt
@@ -96,6 +100,7 @@ type Config struct {
 
 	Console       string // off, read or write; "": read on a loopback address, otherwise off
 	ConsoleBodies bool
+	ConsoleURL    string // how people reach the console, without a final slash
 	File          string // configuration file, "" for none
 
 	// Nodes is the number of nodes that share this process, its memory and its open
@@ -205,6 +210,7 @@ func (c *Config) derive() {
 	if c.AdvertiseGossip == "" {
 		c.AdvertiseGossip = c.Gossip
 	}
+	c.ConsoleURL = strings.TrimSuffix(c.ConsoleURL, "/")
 	c.APIURL = strings.TrimSuffix(c.APIURL, "/")
 	if c.TLS == "" && c.TLSCert != "" {
 		c.TLS = TLSRequire

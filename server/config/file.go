@@ -36,6 +36,10 @@ func readFile(path string, table []*option) (map[string]fileValue, []error) {
 	if root == nil {
 		return nil, nil
 	}
+	return readMapping(path, root, table)
+}
+
+func readMapping(path string, root *yaml.Node, table []*option) (map[string]fileValue, []error) {
 	if root.Kind != yaml.MappingNode {
 		return nil, []error{fmt.Errorf("%s:%d: want `name: value` lines", path, root.Line)}
 	}
@@ -48,7 +52,13 @@ func readFile(path string, table []*option) (map[string]fileValue, []error) {
 	for i := 0; i+1 < len(root.Content); i += 2 {
 		key, value := root.Content[i], root.Content[i+1]
 		where := fmt.Sprintf("%s:%d: %s", path, key.Line, key.Value)
-		text, err := scalar(known[key.Value], value)
+		var text string
+		var err error
+		if o := known[key.Value]; o != nil && o.storeNode != nil {
+			mistakes = append(mistakes, o.storeNode(path, value)...)
+		} else {
+			text, err = scalar(o, value)
+		}
 		if _, twice := values[key.Value]; twice {
 			err = errors.New("given twice")
 		}
@@ -97,7 +107,7 @@ func scalar(o *option, value *yaml.Node) (string, error) {
 			}
 			items = append(items, item.Value)
 		}
-		return strings.Join(items, ","), nil
+		return strings.Join(items, o.separator), nil
 	default:
 		return "", fmt.Errorf("want one value of type %s", o.kind)
 	}
@@ -127,7 +137,7 @@ func printYAML(table []*option) string {
 				break
 			}
 			var items []string
-			for item := range strings.SplitSeq(value, ",") {
+			for item := range strings.SplitSeq(value, o.separator) {
 				items = append(items, strconv.Quote(item))
 			}
 			value = "[" + strings.Join(items, ", ") + "]"
@@ -151,7 +161,7 @@ func Register(set *pflag.FlagSet) *Flags {
 	f := &Flags{given: map[string]*given{}}
 	set.StringVar(&f.file, "config", "", "YAML file whose keys are the names of these flags (FERRY_CONFIG)")
 	for _, o := range options(Default()) {
-		g := &given{kind: o.kind, text: o.show()}
+		g := &given{kind: o.kind, separator: o.separator, text: o.show()}
 		f.given[o.name] = g
 		flag := set.VarPF(g, o.name, "", o.usage+" ("+o.env()+")")
 		if o.kind == "bool" {
@@ -163,9 +173,11 @@ func Register(set *pflag.FlagSet) *Flags {
 
 // given is the text of a flag.
 type given struct {
-	kind string
-	text string
-	set  bool
+	kind      string
+	separator string
+	text      string
+	set       bool
+	replaced  bool // by a second flag with another text
 }
 
 func (g *given) String() string {
@@ -180,8 +192,9 @@ func (g *given) Type() string { return g.kind }
 // Set stores the text. A list may be given several times.
 func (g *given) Set(text string) error {
 	if g.kind == "list" && g.set {
-		text = strings.Join([]string{g.text, text}, ",")
+		text = strings.Join([]string{g.text, text}, g.separator)
 	}
+	g.replaced = g.replaced || (g.set && g.kind != "list" && g.text != text)
 	g.text, g.set = text, true
 	return nil
 }
@@ -200,12 +213,15 @@ func LoadOver(c *Config, flags *Flags, lookupEnv func(string) (string, bool)) (*
 		c.File, _ = lookupEnv("FERRY_CONFIG")
 	}
 	table := options(c)
-	fromFile, wrong := readFile(c.File, table)
+	fromFile, wrong := readFile(c.File, append(options(c), issuersOption(c)))
 	mistakes = append(mistakes, wrong...)
 	for _, o := range table {
 		source, value := "", ""
 		if g := flags.given[o.name]; g.set {
 			source, value = "--"+o.name, g.text
+			if g.replaced && strings.HasPrefix(o.name, "oidc-") { // the rules of one issuer must not go to another
+				mistakes = append(mistakes, fmt.Errorf("%s: given twice; several issuers go under %s in the file of --config", source, issuersKey))
+			}
 		} else if v, ok := lookupEnv(o.env()); ok && v != "" {
 			source, value = o.env(), v
 		} else if v, ok := fromFile[o.name]; ok {
@@ -235,5 +251,5 @@ func LoadOver(c *Config, flags *Flags, lookupEnv func(string) (string, bool)) (*
 
 // Print returns the settings as a file for --config.
 func (c *Config) Print() string {
-	return printYAML(options(c))
+	return printYAML(options(c)) + c.printIssuers()
 }

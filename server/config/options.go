@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -23,6 +25,10 @@ type option struct {
 	usage string
 	store func(text string) error
 	show  func() string
+
+	separator string // between the items of a list
+	// storeNode replaces store for a setting of the file that has settings inside.
+	storeNode func(path string, value *yaml.Node) []error
 }
 
 // env returns the name of the option's environment variable.
@@ -32,7 +38,7 @@ func (o *option) env() string {
 
 // options returns the table of all settings of c.
 func options(c *Config) []*option {
-	return []*option{
+	return append([]*option{
 		text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
 		text("zone", &c.Zone, "zone of this node, such as its rack or data centre: the replicas of a shard are placed in different zones"),
 		text("data", &c.Data, "data directory"),
@@ -87,7 +93,8 @@ func options(c *Config) []*option {
 		boolean("pprof", &c.Pprof, "serve /debug/pprof on the HTTP address"),
 		text("console", &c.Console, "web console on the HTTP address: off, read, or write to allow changes (default: read on a loopback address, otherwise off)"),
 		boolean("console-bodies", &c.ConsoleBodies, "show headers and bodies of messages in the web console"),
-	}
+		text("console-url", &c.ConsoleURL, "URL under which people reach the web console, for the button Sign in"),
+	}, issuerOptions("oidc-", &c.OIDC)...)
 }
 
 func text(name string, p *string, usage string) *option {
@@ -97,17 +104,26 @@ func text(name string, p *string, usage string) *option {
 }
 
 func list(name string, p *[]string, usage string) *option {
-	return &option{name: name, kind: "list", usage: usage,
+	return separated(",", name, p, usage)
+}
+
+// lines is a list whose items may have commas.
+func lines(name string, p *[]string, usage string) *option {
+	return separated("\n", name, p, usage)
+}
+
+func separated(separator, name string, p *[]string, usage string) *option {
+	return &option{name: name, kind: "list", usage: usage, separator: separator,
 		store: func(s string) error {
 			*p = nil
-			for item := range strings.SplitSeq(s, ",") {
+			for item := range strings.SplitSeq(s, separator) {
 				if item = strings.TrimSpace(item); item != "" {
 					*p = append(*p, item)
 				}
 			}
 			return nil
 		},
-		show: func() string { return strings.Join(*p, ",") }}
+		show: func() string { return strings.Join(*p, separator) }}
 }
 
 func number(name string, p *int, usage string) *option {
@@ -215,6 +231,7 @@ func (c *Config) Validate() error {
 	c.validateAMQP(&m)
 	c.validateCluster(&m)
 	c.validateSecurity(&m)
+	c.validateOIDC(&m)
 	c.validateLimits(&m)
 	c.validateTimeouts(&m)
 	return errors.Join(m...)

@@ -1,0 +1,178 @@
+// Package oidc verifies the JWTs of OpenID Connect issuers, and maps their claims to the name of a user. Claims
+// never carry rights, and the broker checks that the user exists.
+//
+// A token never decides which address is contacted, and no error repeats a token.
+//
+// Start reading at Verifier.Verify, then keys.go.
+package oidc
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/json" // it minds case, and refuses repeated keys
+	josejwt "github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/ferrymq/ferrymq/internal/text/jwt"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// Leeway is how long a JWT is still accepted after its end, because clocks differ.
+	Leeway = 5 * time.Second
+	// earlyLeeway is longer, because a node whose clock is behind would refuse every new JWT.
+	earlyLeeway = time.Minute
+	// nameBytesMax is OpenID Connect's limit of a subject. It also applies to the name.
+	nameBytesMax = 255
+)
+
+// algorithms are all asymmetric: with a symmetric one, the public key could sign.
+var algorithms = []jose.SignatureAlgorithm{
+	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
+}
+
+// Verifier has the issuers of a node. All goroutines may use it.
+type Verifier struct {
+	issuers []*issuer
+}
+
+// New reads the files that the settings name, and the keys that were saved in dir. It contacts nothing.
+func New(all []Settings, dir string, log *slog.Logger) (*Verifier, error) {
+	v := &Verifier{}
+	for _, s := range all {
+		i, err := newIssuer(s, dir, log)
+		if err != nil {
+			return nil, fmt.Errorf("issuer %s: %w", s.Issuer, err)
+		}
+		v.issuers = append(v.issuers, i)
+	}
+	return v, nil
+}
+
+// Run keeps the keys current until ctx ends.
+func (v *Verifier) Run(ctx context.Context) {
+	var all sync.WaitGroup
+	for _, i := range v.issuers {
+		all.Go(func() { i.run(ctx) })
+	}
+	all.Wait()
+}
+
+// Verify returns the principal of a JWT. The error is a *transport.Error if the JWT cannot be judged now.
+// With another error, the principal has the identity if the signature was right.
+func (v *Verifier) Verify(ctx context.Context, secret access.Secret) (access.Principal, error) {
+	t, err := parse(secret)
+	if err != nil {
+		return access.Principal{}, err
+	}
+	for _, i := range v.issuers {
+		if i.Issuer == t.Issuer {
+			return i.verify(ctx, t, i.Audience)
+		}
+	}
+	return access.Principal{}, fmt.Errorf("%w: %.200q is no --oidc-issuer of this node", jwt.ErrForeign, t.Issuer)
+}
+
+// token is a JWT that has not been verified.
+type token struct {
+	josejwt.Claims
+	all    claims
+	secret access.Secret
+}
+
+func parse(secret access.Secret) (*token, error) {
+	text := secret.Reveal()
+	if len(text) > jwt.MaxBytes {
+		return nil, fmt.Errorf("the JWT is too large: %d bytes, at most %d; let the issuer put fewer groups or claims into it", len(text), jwt.MaxBytes)
+	}
+	t := &token{secret: secret}
+	_, rest, _ := strings.Cut(text, ".")
+	middle, _, _ := strings.Cut(rest, ".")
+	payload, err := base64.RawURLEncoding.DecodeString(middle)
+	if err != nil || json.Unmarshal(payload, &t.Claims) != nil || json.Unmarshal(payload, &t.all) != nil {
+		return nil, fmt.Errorf("%w, because its claims are malformed", jwt.ErrForeign)
+	}
+	return t, nil
+}
+
+// verify is Verifier.Verify for one issuer and audience.
+func (i *issuer) verify(ctx context.Context, t *token, audience string) (p access.Principal, _ error) {
+	if t.Issuer != i.Issuer {
+		return p, fmt.Errorf("%w: %.200q", jwt.ErrForeign, t.Issuer)
+	}
+	if err := i.checkSignature(ctx, t); err != nil {
+		return p, err
+	}
+	if t.Subject == "" || len(t.Subject) > nameBytesMax {
+		return p, fmt.Errorf("the JWT needs a subject (sub) of 1 to %d bytes", nameBytesMax)
+	}
+	p.Identity = access.Identity{Issuer: i.Issuer, Subject: t.Subject, Name: t.Subject}
+	if name, _ := t.all.find(i.NameClaim).(string); name != "" && len(name) <= nameBytesMax {
+		p.Identity.Name = name
+	}
+	if err := t.check(audience, time.Now()); err != nil {
+		return p, err
+	}
+	p.Identity.Expires = t.Expiry.Time().Add(Leeway).Unix()
+	hint := ""
+	for _, r := range i.rules {
+		if r.matches(t.all) {
+			p.User = r.User
+			return p, nil
+		}
+		if r.Claim == "email" && t.all["email"] == r.Value {
+			hint = ", because email_verified is not true"
+		}
+	}
+	return p, fmt.Errorf("no rule of --oidc-user matches the JWT of %q%s", p.Identity.Name, hint)
+}
+
+func (t *token) check(audience string, now time.Time) error {
+	switch {
+	case !t.Audience.Contains(audience):
+		return fmt.Errorf("the JWT has the audience %.200q, and needs %q", strings.Join(t.Audience, " "), audience)
+	case t.Expiry == nil:
+		return errors.New("the JWT has no expiry (exp)")
+	case !now.Before(t.Expiry.Time().Add(Leeway)):
+		return fmt.Errorf("the JWT expired at %s", t.Expiry.Time().UTC().Format(time.RFC3339))
+	case now.Add(earlyLeeway).Before(t.NotBefore.Time()):
+		return fmt.Errorf("the JWT is not valid before %s: check the clocks", t.NotBefore.Time().UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+func (i *issuer) checkSignature(ctx context.Context, t *token) error {
+	signed, err := jose.ParseSignedCompact(t.secret.Reveal(), algorithms)
+	if wrong, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
+		return fmt.Errorf("the JWT has the algorithm %.20q, and needs an asymmetric one such as RS256", wrong.Got)
+	} else if err != nil {
+		return errors.New("the JWT is malformed")
+	}
+	before := i.state.Load()
+	if before.usable().verifies(signed) {
+		return nil
+	}
+	s := i.refresh(ctx, before)
+	fetched := s != before
+	switch id := signed.Signatures[0].Header.KeyID; {
+	case fetched && s.usable().verifies(signed):
+		return nil
+	case s.usable().has(id):
+		return errors.New("the JWT has a wrong signature")
+	case s.withdrawn.has(id):
+		return fmt.Errorf("the issuer has withdrawn the key %.100q of the JWT", id)
+	// The keys prove nothing about a JWT that may be newer than they are.
+	case s.err == nil && (fetched || (t.IssuedAt != nil && t.IssuedAt.Time().Add(Leeway).Before(s.Fetched))):
+		return fmt.Errorf("the signature of the JWT matches no key of its issuer: the key %.100q is unknown or withdrawn", id)
+	}
+	return transport.Errorf(api.CodeBusy, "the JWT cannot be checked now, because this node lacks the current keys of %s: try again", i.Issuer)
+}
