@@ -31,7 +31,7 @@ func (b *Broker) Audit(e AuditEvent) { b.auditLog.Add(e) }
 
 // audit adds an event of the connection's user.
 func (c *conn) audit(e AuditEvent) {
-	e.User, e.Address, e.Protocol = c.principal.User, c.remote, c.protocol
+	e.User, e.Identity, e.Address, e.Protocol = c.principal.User, c.principal.Identity, c.remote, c.protocol
 	c.b.Audit(e)
 }
 

@@ -54,6 +54,9 @@ func verifySignature(o *Options, f *loginFailures, rules *access.Rules, s *Signa
 func awsKeys(o *Options, c *caller, rules *access.Rules) (transport.QueryReply, error) {
 	p, key := c.principal, o.SQSKey()
 	switch {
+	case p.Identity.Issuer != "": // the keys would outlast the JWT
+		return transport.QueryReply{}, transport.Errorf(api.CodeInvalid,
+			"SQS has no single sign-on: its keys belong to a token, so use the credentials file of ferry user add or ferry user token")
 	// Only a client of the native protocol gets keys, because its login with a token always proves that token.
 	case p.Token == "" || c.protocol != ProtocolTCP:
 		return transport.QueryReply{}, transport.Errorf(api.CodeInvalid,

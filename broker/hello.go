@@ -188,7 +188,10 @@ func (c *conn) login(h *transport.Hello) (err error) {
 			return err
 		}
 	}
-	if c.useRules() != nil { // sets c.rights; fails if the login was revoked just now
+	if err := c.useRules(); err != nil { // sets c.rights; fails if the login has ended just now
+		if c.principal.Identity.Issuer != "" {
+			return transport.Errorf(api.CodeDenied, "%s", transport.AsError(err).Message)
+		}
 		return asDenied(access.ErrLogin)
 	}
 	if c.isSampler() { // the console's own reads do not count against the user's limits

@@ -17,6 +17,9 @@ func readIdentity(node string, p access.Principal, r rights) transport.QueryRepl
 	// Login stays LoginCertificate for a named user without a token. WithoutUsers tells an anonymous client that
 	// the cluster has no users at all.
 	switch {
+	case p.Identity.Issuer != "":
+		id.Login, id.TokenExpiresMs = transport.LoginOIDC, p.Identity.Expires*1000
+		id.Person, id.Subject, id.Issuer = p.Identity.Name, p.Identity.Subject, p.Identity.Issuer
 	case p.Token != "":
 		id.Login = transport.LoginToken
 	case p.User == access.AnonymousUser:

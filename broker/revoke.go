@@ -149,6 +149,9 @@ func review(ctx context.Context, sh *shard, handles []*handle, revoked uint64) {
 // errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
 // token for its next Hello.
 func (c *conn) errLoggedOut() *transport.Error {
+	if id := c.principal.Identity; id.Expires != 0 && time.Now().Unix() >= id.Expires {
+		return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the JWT has expired, so log in with a new one", c.principal.User)
+	}
 	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user, token or password was removed, the token has expired, or the certificate is refused", c.principal.User)
 }
 

@@ -42,6 +42,8 @@ type ConnectionInfo struct {
 	Channels int // that an AMQP client has open; 0 at a node with an older build
 
 	Service Service
+
+	Person string // as in Identity; "" without single sign-on
 }
 
 // ConsumerInfo describes a consumer of a queue.
@@ -118,7 +120,7 @@ func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOptio
 	}, func(i transport.ConnectionInfo) (ConnectionInfo, string) {
 		id := transport.ConnectionID(i.Node, i.Number)
 		return ConnectionInfo{
-			ID: id, Node: i.Node, Name: i.Name, User: i.User, Door: i.Door, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
+			ID: id, Node: i.Node, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
 			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work), Channels: int(i.Channels),
 			Service: i.Service,

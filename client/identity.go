@@ -16,6 +16,7 @@ const (
 	LoginNone        Login = transport.LoginNone // it has no credentials, and is the user "anonymous"
 	LoginToken       Login = transport.LoginToken
 	LoginCertificate Login = transport.LoginCertificate
+	LoginOIDC        Login = transport.LoginOIDC // single sign-on, with a JWT
 )
 
 // Identity describes the user of a Conn, with its rights.
@@ -27,6 +28,11 @@ type Identity struct {
 	WithoutUsers bool         // the cluster has no users, so every client may do everything
 	Rights       *access.User // with the limits, and without tokens
 	Node         string       // that has answered
+
+	// With LoginOIDC, these name the person or program that has logged in as User.
+	Person  string // the claim of --oidc-name-claim, such as an email address
+	Subject string
+	Issuer  string
 }
 
 // Identity returns the user of the Conn with its rights. It needs no right. A node with an older build
@@ -43,6 +49,7 @@ func (c *Conn) Identity(ctx context.Context, opts ...ReadOption) (Identity, erro
 	}
 	return Identity{
 		User: r.User, Login: Login(r.Login), TokenID: r.TokenID, TokenExpires: timeOf(r.TokenExpiresMs), WithoutUsers: r.WithoutUsers, Node: r.Node,
+		Person: r.Person, Subject: r.Subject, Issuer: r.Issuer,
 		Rights: &access.User{Name: r.User, Admin: r.Admin, Publish: r.Publish, Consume: r.Consume, Manage: r.Manage, Look: r.Look,
 			PublishRate: int(r.PublishRate), Connections: int(r.Connections)},
 	}, nil

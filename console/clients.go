@@ -23,7 +23,8 @@ type clientRow struct {
 	Key        string // unique on the page
 	Connection string // its ID, "" while a consumer is not connected
 	Name       string
-	User       string // of a connection, like Door
+	User       string // of a connection, like Person and Door
+	Person     string
 	Door       string
 	Addr       string
 	Node       string
@@ -90,7 +91,7 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 	var missing []client.MissingNode
 	return listClients(r, conn.Connections(r.Context(), client.MissingNodes(&missing)), &missing, func(i client.ConnectionInfo) clientRow {
 		r := clientRow{
-			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
+			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
 			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
 		r.Published, r.Channels = float32(i.PublishSpeed), i.Channels

@@ -27,7 +27,7 @@ const (
 	httpReadTimeout   = 10 * time.Second
 	httpWriteTimeout  = 90 * time.Second // a CPU profile takes 30 s
 	httpIdleTimeout   = 2 * time.Minute
-	httpHeaderBytes   = 16 << 10
+	httpHeaderBytes   = 32 << 10 // has room for a JWT as a password, in base64
 	httpStopTimeout   = 2 * time.Second
 	scrapesMax        = 4               // concurrent requests for metrics
 	scrapeWait        = 5 * time.Second // half of the default timeout of Prometheus

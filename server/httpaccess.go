@@ -119,7 +119,7 @@ func (a httpAccess) pipe(p access.Principal, door broker.Protocol, remote string
 		defer close(served)
 		b.ServeAs(theirs, p, door, remote, amqp) // it ends when either side closes
 	}()
-	if door == broker.ProtocolAMQP {
+	if door == broker.ProtocolAMQP || p.Identity.Issuer != "" { // a new JWT replaces its connection at once
 		return awaitedPipe{ours, ours.(transport.FrameTaker), served}, nil
 	}
 	return ours, nil
@@ -186,7 +186,7 @@ func (a httpAccess) need(verb access.Verb, op string, serve userHandler) http.Ha
 			refuse(w, err)
 			return
 		}
-		e := broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Protocol: broker.ProtocolHTTP, Op: op, Name: r.URL.Path}
+		e := broker.AuditEvent{User: p.User, Identity: p.Identity, Address: r.RemoteAddr, Protocol: broker.ProtocolHTTP, Op: op, Name: r.URL.Path}
 		rules := a.Rules()
 		monitors := verb == access.Look && rules.User(p.User).Monitors()
 		if !monitors && !rules.MaySome(p.User, verb) {

@@ -58,6 +58,7 @@ type ConnectionInfo struct {
 	Door                   string // "tcp", "http", "sqs", "amqp", "management" or "console"
 	Channels               uint32 // of an AMQP client
 	Service                api.Service
+	Person                 string // "" without single sign-on
 }
 
 // NodeFault is a node whose connections are missing in a list.

@@ -9,6 +9,7 @@ const (
 	LoginNone        = "none"
 	LoginToken       = "token"
 	LoginCertificate = "certificate"
+	LoginOIDC        = "oidc"
 )
 
 // Identity is the user of a connection, with the rights and limits of access.User.
@@ -26,4 +27,8 @@ type Identity struct {
 	PublishRate    uint32
 	Connections    uint32
 	Node           string `body:"required"` // that has answered
+
+	Person  string // with LoginOIDC, like Subject and Issuer
+	Subject string
+	Issuer  string
 }

@@ -22,7 +22,7 @@ const (
 	frameMax         = frame.MaxLimit
 	heartbeatSeconds = 60
 
-	loginFrameMax = 8 << 10
+	loginFrameMax = 16 << 10         // has room for a JWT
 	loginTimeout  = 10 * time.Second // from the accept to the login, and from its answer to connection.open
 	openTimeout   = 10 * time.Second // for the connection to the broker
 )
@@ -49,7 +49,7 @@ func notReady(cause error) error { return fmt.Errorf("%w: %v", errNotReady, caus
 type agreement struct {
 	peer       peer
 	principal  access.Principal
-	login      string      // the name that the client gave
+	login      string      // the name that the client gave; with a JWT, that of its user
 	properties table.Table // of the client
 	vhost      vhost.Name
 	channelMax uint16

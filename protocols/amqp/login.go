@@ -69,6 +69,9 @@ func (p peer) login(mechanism, response string) (who access.Principal, name stri
 		return who, "", p.refuse(err)
 	}
 	who, err = p.loginWithPassword(name, password)
+	if who.Identity.Issuer != "" {
+		name = who.User // a name beside a JWT is not verified, so it must not pass as the property user-id
+	}
 	return who, name, err
 }
 
@@ -77,7 +80,22 @@ func (p peer) loginWithPassword(name, password string) (access.Principal, error)
 	return who, asRefusal(err)
 }
 
-// refuse audits a login that has not reached the broker.
+// checkRenewal returns an error unless a new secret belongs to the user, issuer and subject of the login.
+func (p peer) checkRenewal(was, is access.Principal) error {
+	if is.User == was.User && is.Identity.Issuer == was.Identity.Issuer && is.Identity.Subject == was.Identity.Subject {
+		return nil
+	}
+	return p.refuse(fmt.Errorf("the new secret belongs to another user, issuer or subject: %s, not %s", describeLogin(is), describeLogin(was)))
+}
+
+func describeLogin(p access.Principal) string {
+	if p.Identity.Issuer == "" {
+		return p.User
+	}
+	return fmt.Sprintf("%s (%s at %s)", p.User, p.Identity.Subject, p.Identity.Issuer)
+}
+
+// refuse audits a login that the broker has not refused itself.
 func (p peer) refuse(why error) error {
 	p.node.LoginFailed(p.remote, why)
 	return loginRefused(why.Error())

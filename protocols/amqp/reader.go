@@ -191,12 +191,13 @@ func (c *connection) handleOwn(payload []byte) error {
 	return nil
 }
 
-// updateSecret lets the connection outlive the token of its login.
+// updateSecret lets the connection outlive the token of its login. AMQP has no answer "try later", so a secret
+// that cannot be checked now ends the connection with 320, after which libraries connect again.
 func (c *connection) updateSecret(secret string) error {
 	if c.principal.User != access.AnonymousUser {
 		who, err := c.peer.loginWithPassword(c.login, secret)
-		if err == nil && who.User != c.principal.User {
-			err = loginRefused("it belongs to another user")
+		if err == nil {
+			err = c.peer.checkRenewal(c.principal, who)
 		}
 		if errors.Is(err, errNotReady) {
 			return forced(err)

@@ -28,6 +28,13 @@ type Caller struct {
 	Host      string // IP address of the program
 }
 
+// key returns the Caller without the end of its JWT. All JWTs of a subject share the connection of the one that
+// ends last. Otherwise a program that gets a JWT for each request would use up its user's connections.
+func (c Caller) key() Caller {
+	c.Principal.Identity.Expires = 0
+	return c
+}
+
 // pool has a connection for each Caller, because a connection for each request would cost three more
 // log entries. The broker limits their number, as it does for all clients.
 type pool struct {
@@ -38,18 +45,21 @@ type pool struct {
 	running sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[Caller]*sharedConn
+	conns map[Caller]*sharedConn // by Caller.key
 }
 
 // sharedConn is a connection of the pool. Its goroutine dials it, and closes it after end.
 type sharedConn struct {
-	ready chan struct{} // closed when conn or err is set
-	conn  *client.Conn
-	err   error
-	end   context.CancelFunc
+	ready   chan struct{} // closed when conn or err is set
+	conn    *client.Conn
+	err     error
+	end     context.CancelFunc
+	closed  chan struct{} // closed when its goroutine has finished
+	expires int64         // of its JWT, or 0
 
-	users int         // guarded by the pool's mutex, as is idle
-	idle  *time.Timer // runs while there are no users
+	users    int         // guarded by the pool's mutex, as are idle and replaced
+	idle     *time.Timer // runs while there are no users
+	replaced bool        // by the connection of a later JWT; it ends with its last user
 }
 
 func newPool(connect func(context.Context, Caller, ...client.Option) (*client.Conn, error), memory *budget.Budget) *pool {
@@ -86,13 +96,27 @@ func (p *pool) use(who Caller) *sharedConn {
 	if p.ctx.Err() != nil {
 		return nil
 	}
-	s := p.conns[who]
-	if s == nil {
+	s, expires := p.conns[who.key()], who.Principal.Identity.Expires
+	if s == nil || s.expires < expires {
+		var closing <-chan struct{}
+		if s != nil {
+			if s.replaced = true; s.users == 0 {
+				s.idle.Stop()
+				s.end()
+				closing = s.closed
+			}
+		}
 		ctx, end := context.WithCancel(p.ctx)
-		s = &sharedConn{ready: make(chan struct{}), end: end}
+		s = &sharedConn{ready: make(chan struct{}), end: end, closed: make(chan struct{}), expires: expires}
 		s.idle = time.AfterFunc(idleTime, func() { p.remove(who, s, true) })
-		p.conns[who] = s
-		p.running.Go(func() { p.run(ctx, who, s) })
+		p.conns[who.key()] = s
+		p.running.Go(func() {
+			defer close(s.closed)
+			if closing != nil {
+				<-closing // so that the two do not count against the limit together
+			}
+			p.run(ctx, who, s)
+		})
 	}
 	if s.users++; s.users == 1 {
 		s.idle.Stop()
@@ -103,7 +127,11 @@ func (p *pool) use(who Caller) *sharedConn {
 func (p *pool) release(s *sharedConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.users--; s.users == 0 {
+	switch s.users--; {
+	case s.users > 0:
+	case s.replaced:
+		s.end()
+	default:
 		s.idle.Reset(idleTime)
 	}
 }
@@ -115,8 +143,8 @@ func (p *pool) remove(who Caller, s *sharedConn, onlyIdle bool) {
 	if onlyIdle && s.users > 0 {
 		return
 	}
-	if p.conns[who] == s {
-		delete(p.conns, who)
+	if p.conns[who.key()] == s {
+		delete(p.conns, who.key())
 	}
 	s.end()
 }

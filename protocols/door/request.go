@@ -68,6 +68,9 @@ func (r *Request) Login() (*client.Conn, error) {
 	return conn, err
 }
 
+// Identity returns the identity of a request that has logged in with a JWT, and otherwise the zero value.
+func (r *Request) Identity() access.Identity { return r.caller.Principal.Identity }
+
 // extendRead gives the caller RequestTimeout from now to send more. The body must not be complete yet, or the
 // deadline would cancel the request.
 func (r *Request) extendRead() {

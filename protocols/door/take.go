@@ -28,6 +28,9 @@ const (
 var errLoggedOut = &Problem{Status: http.StatusUnauthorized, Code: api.CodeDenied.String(),
 	Message: "the login has ended: the user or the token was removed, the token has expired, or the certificate is refused"}
 
+var errExpired = &Problem{Status: http.StatusUnauthorized, Code: api.CodeDenied.String(),
+	Message: "the login has ended: the JWT has expired, so send a new one"}
+
 // Take takes messages and gives them to answer, which writes the response. There are none if the wait
 // is over or the node stops. The leases go back as unstarted if the caller has left, or answer fails.
 // An error means that answer was not called, or is its error.
@@ -64,7 +67,14 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 		defer context.AfterFunc(p.stopping, cancel)()
 	}
 	o.Memory = &takeMemory{holding: &r.answer, socket: r.socket, keepLarge: r.KeepLarge, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
+	end := r.Identity().Expires
+	if end != 0 { // the shared connection may have a later JWT
+		defer time.AfterFunc(time.Until(time.Unix(end, 0)), cancel).Stop()
+	}
 	taken, err := c.Take(ctx, queue, o)
+	if end != 0 && time.Now().Unix() >= end && (errors.Is(err, context.Canceled) || errors.Is(err, client.ErrClosed)) {
+		return nil, errExpired
+	}
 	if p.stopping.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil, nil // the client returns any leases that it still gets
 	}

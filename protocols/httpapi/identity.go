@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 )
@@ -10,6 +11,9 @@ func whoami(c *call) error {
 	id, err := c.conn.Identity(c.Context())
 	if err != nil {
 		return err
+	}
+	if end := c.Identity().Expires; end != 0 { // the shared connection may have a later JWT
+		id.TokenExpires = time.Unix(end, 0)
 	}
 	return c.answer(http.StatusOK, view.IdentityOf(id))
 }

@@ -963,7 +963,10 @@ components:
       required: [user, without_users, node]
       properties:
         user: *string
-        login: {type: string, enum: [none, token, certificate]}
+        login: {type: string, enum: [none, token, certificate, oidc]}
+        person: {type: string, description: The person or program that has logged in by single sign-on.}
+        subject: *string
+        issuer: *string
         token_id: *string
         token_expires: *time
         without_users: {type: boolean, description: "The cluster has no users, so every client may do everything."}

@@ -72,15 +72,30 @@ func splitAddress(address string) (host string, port int) {
 
 func (c *call) user() string { return cmp.Or(c.conn.User(), access.AnonymousUser) }
 
+// loginName returns the name of the request's login. A name beside a JWT is not verified, so it does not count.
+func (c *call) loginName() string {
+	if login, _, _ := c.HTTP.BasicAuth(); login != "" && c.Identity().Issuer == "" {
+		return login
+	}
+	return c.user()
+}
+
+// withPerson adds the name from single sign-on, if there is one.
+func withPerson(o object, person string) object {
+	if person != "" {
+		o["person"] = person
+	}
+	return o
+}
+
 func whoami(c *call) error {
-	login, _, _ := c.HTTP.BasicAuth()
 	tag := "management"
 	if c.o.Rules().May(c.user(), access.Admin, "") {
 		tag = "administrator"
 	} else if u := c.o.Rules().User(c.user()); u != nil && u.Monitors() {
 		tag = "monitoring"
 	}
-	return c.answer(object{"name": cmp.Or(login, c.user()), "tags": []string{tag}}, nil)
+	return c.answer(withPerson(object{"name": c.loginName(), "tags": []string{tag}}, c.Identity().Name), nil)
 }
 
 // listFeatures names stream_queue although streams are refused. NServiceBus uses none, but takes the flag as
@@ -155,8 +170,8 @@ func addConnections(l *list) error {
 	return l.eachConnection(func(i *client.ConnectionInfo) error {
 		return l.add(i.ID, func() any {
 			host, port := splitAddress(i.Addr)
-			return object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
-				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}
+			return withPerson(object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
+				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}, i.Person)
 		})
 	})
 }

@@ -145,8 +145,7 @@ func (c *call) routeOf(data []byte) (*client.Route, error) {
 	if exchange == defaultExchange {
 		exchange = ""
 	}
-	login, _, _ := c.HTTP.BasicAuth()
-	composer := message.Composer{Sender: message.Sender{Vhost: c.vhost, User: c.user(), Login: cmp.Or(login, c.user()),
+	composer := message.Composer{Sender: message.Sender{Vhost: c.vhost, User: c.user(), Login: c.loginName(),
 		Rules: c.o.Rules, ReplyQueue: func() string { return "" }}}
 	route, err := composer.Compose(exchange, *b.Key, properties, payload)
 	if err != nil {

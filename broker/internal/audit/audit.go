@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -31,6 +32,7 @@ type Protocol string
 // Event is a line of the audit log. It must not contain secrets or contents of messages.
 type Event struct {
 	User     string
+	Identity access.Identity // zero without single sign-on
 	Address  string
 	Protocol Protocol
 	Op       string
@@ -90,7 +92,8 @@ func (l *Log) Close() {
 // Add adds an event. Of equal refusals, the first is written at once, and the others as one
 // line with their count.
 func (l *Log) Add(e Event) {
-	for _, text := range []*string{&e.Op, &e.Name, &e.Detail} {
+	e.Identity.Expires = 0 // a new token does not make a refusal different
+	for _, text := range []*string{&e.Op, &e.Name, &e.Detail, &e.Identity.Name, &e.Identity.Subject} {
 		if len(*text) > textMax {
 			*text = strings.ToValidUTF8((*text)[:textMax], "") + "…" // the cut may have split a character
 		}
@@ -208,6 +211,9 @@ func (x *line) record() slog.Record {
 	// 0: the line has no position in the source. "door" is the log's key for the protocol.
 	r := slog.NewRecord(x.at, slog.LevelInfo, "audit", 0)
 	r.Add("user", x.User, "address", x.Address, "door", string(x.Protocol), "op", x.Op, "name", x.Name, "outcome", outcome)
+	if id := x.Identity; id.Issuer != "" {
+		r.Add("person", id.Name, "subject", id.Subject, "issuer", id.Issuer)
+	}
 	if x.Detail != "" {
 		r.Add("detail", x.Detail)
 	}

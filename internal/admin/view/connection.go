@@ -24,7 +24,8 @@ type Connection struct {
 	ID           string  `json:"id"`
 	Name         string  `json:"name"`
 	User         string  `json:"user"`
-	Door         string  `json:"door"` // "" at a node with an older build
+	Person       string  `json:"person,omitempty"` // with single sign-on
+	Door         string  `json:"door"`             // "" at a node with an older build
 	Node         string  `json:"node"`
 	Addr         string  `json:"addr"`
 	Client       string  `json:"client"`
@@ -40,7 +41,7 @@ type Connection struct {
 // ConnectionOf converts a connection.
 func ConnectionOf(i client.ConnectionInfo) Connection {
 	return Connection{
-		ID: i.ID, Name: i.Name, User: i.User, Door: i.Door, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: Time(i.Since),
+		ID: i.ID, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: Time(i.Since),
 		Sessions: i.Sessions, Consumers: i.Consumers, Channels: i.Channels, Published: i.Published, PublishSpeed: i.PublishSpeed,
 		Handled: handledOf(i.Held, i.HeldSince, i.Workload),
 	}

@@ -54,6 +54,9 @@ func Parse(r *http.Request) (Signature, error) {
 	if len(values) == 0 {
 		return Signature{}, nil
 	}
+	if scheme, _, _ := strings.Cut(values[0], " "); strings.EqualFold(scheme, "Bearer") {
+		return Signature{}, incomplete("SQS accepts no JWT or other bearer token: sign with %s and the keys that ferry user aws-keys prints", algorithm)
+	}
 	parts, ok := strings.CutPrefix(values[0], algorithm+" ")
 	if !ok || len(values) > 1 || len(parts) > maxHeaderBytes {
 		return Signature{}, incomplete("SQS requests need one Authorization header of at most %d bytes with %s", maxHeaderBytes, algorithm)

@@ -47,7 +47,11 @@ func (a *app) connectionList() *cobra.Command {
 			now, views, rows := time.Now(), []view.Connection{}, [][]string{}
 			for _, i := range list {
 				views = append(views, view.ConnectionOf(i))
-				rows = append(rows, []string{i.ID, i.Name, i.User, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
+				user := i.User
+				if i.Person != "" {
+					user += " (" + i.Person + ")"
+				}
+				rows = append(rows, []string{i.ID, i.Name, user, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
 					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed), i.Door, some(uint64(i.Channels))})
 			}
 			a.warnMissing(missing)

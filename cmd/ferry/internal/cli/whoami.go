@@ -36,6 +36,9 @@ func identityFields(id client.Identity, t *target) []string {
 	if id.Login != "" {
 		pairs = append(pairs, "Login", loginText(id))
 	}
+	if id.Login == client.LoginOIDC {
+		pairs = append(pairs, "Person", id.Person, "Subject", id.Subject, "Issuer", id.Issuer)
+	}
 	if t.credentials != "" {
 		pairs = append(pairs, "Credentials", t.credentials+" (from "+t.credentialsFrom.name("credentials", credentialsVariable)+")")
 	}
@@ -64,6 +67,8 @@ func loginText(id client.Identity) string {
 	switch {
 	case id.Login == client.LoginNone:
 		return "without credentials"
+	case id.Login == client.LoginOIDC:
+		return "single sign-on, expires " + view.Time(id.TokenExpires)
 	case id.Login != client.LoginToken:
 		return string(id.Login)
 	case id.TokenExpires.IsZero():
