@@ -122,7 +122,7 @@ func (b *Broker) Authenticate(c Credentials, protocol Protocol, remote string) (
 	if err == nil {
 		return p, nil
 	}
-	b.LoginFailed(p.User, protocol, remote, err)
+	b.loginFailed(p, protocol, remote, err)
 	e := transport.Errorf(api.CodeDenied, "%v", err)
 	e.RetryAfterMs = uint32((wait + time.Millisecond - 1).Milliseconds()) // rounded up
 	return access.Principal{}, e
@@ -151,8 +151,12 @@ func (b *Broker) AwaitReady(ctx context.Context) (*access.Rules, error) {
 
 // LoginFailed counts and audits a refused login. user is "" if it is not known.
 func (b *Broker) LoginFailed(user string, protocol Protocol, remote string, why error) {
+	b.loginFailed(access.Principal{User: user}, protocol, remote, why)
+}
+
+func (b *Broker) loginFailed(p access.Principal, protocol Protocol, remote string, why error) {
 	b.metrics.failedLogins.WithLabelValues(string(protocol)).Inc()
-	b.Audit(AuditEvent{User: user, Address: remote, Protocol: protocol, Op: "login", Code: api.CodeDenied, Detail: why.Error()})
+	b.Audit(AuditEvent{User: p.User, Identity: p.Identity, Address: remote, Protocol: protocol, Op: "login", Code: api.CodeDenied, Detail: why.Error()})
 }
 
 // verifyRole returns the principal of a client without a token: the user of its certificate, or the anonymous

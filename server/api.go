@@ -79,14 +79,25 @@ func (n doorNode) Login(r *http.Request, name string) (access.Principal, error) 
 	if errors.Is(err, errNoCredentials) && broker.Protocol(name) == broker.ProtocolManagement {
 		err = &console.Refusal{Status: http.StatusUnauthorized, Reason: "this cluster needs a name with a password or token: see ferry user password"}
 	}
+	if errors.Is(err, api.CodeBusy) && (n.isJWT(c.Token) || (c.Named != nil && n.isJWT(c.Named.Secret))) {
+		undecided := door.ProblemOf(asProblem(err))
+		undecided.Status = http.StatusServiceUnavailable // the issuer is down: 429 would blame the caller
+		return p, undecided
+	}
 	return p, asProblem(err)
 }
 
 var errNoKeys = &console.Refusal{Status: http.StatusUnauthorized,
 	Reason: "this cluster needs credentials: sign the request with the keys that ferry user aws-keys prints"}
 
+var errJWTAsKey = &console.Refusal{Status: http.StatusUnauthorized,
+	Reason: "SQS accepts no JWT: sign the request with the keys that ferry user aws-keys prints"}
+
 // LoginWithKey logs in as anonymous unless the key ID names a token.
 func (n doorNode) LoginWithKey(r *http.Request, name, keyID string, verify func(secret string) bool) (access.Principal, error) {
+	if n.isJWT(access.NewSecret(keyID)) {
+		return access.Principal{}, asProblem(errJWTAsKey)
+	}
 	var c broker.Credentials
 	if user, token, ok := access.ParseKeyID(keyID); ok {
 		c.Signature = &broker.Signature{Of: access.Principal{User: user, Token: token}, Signed: verify}

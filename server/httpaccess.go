@@ -17,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/rabbit/replies"
+	"github.com/ferrymq/ferrymq/internal/text/jwt"
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport"
@@ -56,13 +57,15 @@ func (a httpAccess) identify(r *http.Request, door broker.Protocol) (access.Prin
 	rules := a.Rules()
 	open := rules.User(access.AnonymousUser) != nil
 	c := broker.Credentials{Token: bearerToken(r), Role: certs.PeerRole(r.TLS)}
-	if _, err := access.ParseToken(c.Token); err != nil && open {
+	if _, err := access.ParseToken(c.Token); err != nil && open && !a.isJWT(c.Token) {
 		c.Token = access.Secret{} // meant for a proxy, or a token that a scraper sends to all its targets
 	}
 	none := c == (broker.Credentials{})
-	if login, password, ok := r.BasicAuth(); ok && none && door == broker.ProtocolHTTP && (!open || rules.Password(login) != nil) {
+	login, password, basic := r.BasicAuth()
+	strict := !open || a.isJWT(access.NewSecret(password))
+	if basic && none && door == broker.ProtocolHTTP && (strict || rules.Password(login) != nil) {
 		// With an anonymous user, a refused password may be meant for a proxy.
-		if p, err := a.authenticate(r, namedSecret(r, login, access.NewSecret(password)), door); err == nil || !open {
+		if p, err := a.authenticate(r, namedSecret(r, login, access.NewSecret(password)), door); err == nil || strict {
 			return p, err
 		}
 	}
@@ -73,6 +76,12 @@ func (a httpAccess) identify(r *http.Request, door broker.Protocol) (access.Prin
 		return access.Principal{}, errNoCredentials // the way to the login page is no failed login
 	}
 	return a.authenticate(r, c, door)
+}
+
+// isJWT reports whether a secret is for single sign-on. It needs no broker, so a JWT is not taken for the anonymous
+// user while the node starts.
+func (a httpAccess) isJWT(secret access.Secret) bool {
+	return jwt.Is(secret.Reveal()) && len(a.conf.Issuers()) > 0
 }
 
 func (a httpAccess) authenticate(r *http.Request, c broker.Credentials, door broker.Protocol) (access.Principal, error) {
