@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
@@ -183,12 +184,14 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 
 // SignLogin returns a login: a signed secret that the console uses in place of a token or password.
 // Authenticate must have accepted that token or password as p. Every node accepts the login until the given
-// time, or until the token or password ends. The anonymous user gets none.
+// time, or until the token or password ends. The anonymous user gets none. A verified identity needs no secret.
 func (b *Broker) SignLogin(p access.Principal, secret access.Secret, until time.Time) (login access.Secret, _ error) {
 	rules, err := b.rules.await(b.ctx, true)
 	switch {
 	case err != nil, p.User == access.AnonymousUser:
 		return access.Secret{}, err
+	case p.Identity != access.Identity{}:
+		login, err = signIdentity(b.o.LoginKeys(), rules, p, until)
 	case rules.ByPassword(p):
 		// The login carries a proof of the password: a value that only the slow hash of the right password gives.
 		// b.passwords has remembered it when Authenticate accepted the password.
@@ -206,7 +209,12 @@ func (b *Broker) VerifyLogin(login access.Secret, remote string) (access.Princip
 	if err != nil {
 		return access.Principal{}, err
 	}
-	p, err := rules.VerifyLogin(login, time.Now())
+	var p access.Principal
+	if strings.HasPrefix(login.Reveal(), identityPrefix) {
+		p, err = verifyIdentity(b.o.LoginKeys(), rules, login, time.Now())
+	} else {
+		p, err = rules.VerifyLogin(login, time.Now())
+	}
 	if err == nil && rules.ByPassword(p) { // its scope may have changed since the login
 		err = checkScope(rules.Password(rules.LoginName(p)), ProtocolConsole)
 	}

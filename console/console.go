@@ -34,6 +34,8 @@ type Options struct {
 	// the console does not close.
 	Users Users
 	Conn  *client.Conn
+	// SignIn, if it is not nil, adds single sign-on to the logins of Users.
+	SignIn SignIn
 	// Write allows changes. Without it, the console only shows.
 	Write bool
 	// HideBodies hides headers and bodies of messages.
@@ -124,6 +126,9 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 	all[Path] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { from.show(w, r, view{}, errNoPage) })
 	if c.o.Users != nil {
 		all["GET "+Path+"login"], all["POST "+Path+"login"], all["POST "+Path+"logout"] = c.loginPage, c.logIn, logOut
+	}
+	if c.o.SignIn != nil {
+		all["GET "+signInPath], all["GET "+CallbackPath] = c.beginSignIn, c.finishSignIn
 	}
 	return all
 }

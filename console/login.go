@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -52,11 +53,11 @@ func loginOf(r *http.Request) access.Secret {
 }
 
 // setLogin sets the cookie, or deletes it if login is zero. Without TLS, browsers would not return a
-// Secure cookie. The origin of the form shows TLS that ends at a proxy.
-func setLogin(w http.ResponseWriter, r *http.Request, login access.Secret) {
+// Secure cookie.
+func setLogin(w http.ResponseWriter, login access.Secret, secure bool) {
 	cookie := &http.Cookie{
 		Name: loginCookie, Value: login.Reveal(), Path: Path, MaxAge: int(loginLifetime.Seconds()),
-		HttpOnly: true, Secure: r.TLS != nil || strings.HasPrefix(r.Header.Get("Origin"), "https://"), SameSite: http.SameSiteStrictMode,
+		HttpOnly: true, Secure: secure, SameSite: http.SameSiteStrictMode,
 	}
 	if login.IsZero() {
 		cookie.MaxAge = -1
@@ -64,19 +65,28 @@ func setLogin(w http.ResponseWriter, r *http.Request, login access.Secret) {
 	http.SetCookie(w, cookie)
 }
 
+// hasTLS reports whether the browser uses TLS. The origin of a form shows TLS that ends at a proxy.
+func hasTLS(r *http.Request) bool {
+	return r.TLS != nil || strings.HasPrefix(r.Header.Get("Origin"), "https://")
+}
+
 // loginView returns the login page. After the login, the browser goes to back.
-func loginView(back, failure string) view {
-	return view{Page: "login", Title: "Log in", Failure: failure, Data: backTo(back).String()}
+func (c *Console) loginView(back, failure string) view {
+	back = backTo(back).String()
+	return view{Page: "login", Title: "Log in", Failure: failure, Data: struct{ Back, SignIn string }{back, c.signInLink(back)}}
 }
 
 // backTo returns the address if it is a page of the console, and otherwise that of the overview.
-func backTo(address string) *url.URL {
+func backTo(address string) *url.URL { return cmp.Or(ownPage(address), &url.URL{Path: Path}) }
+
+// ownPage returns the address if it is a page of the console, and otherwise nil.
+func ownPage(address string) *url.URL {
 	u, err := url.Parse(address)
 	if err != nil || u.Host != "" || u.Scheme != "" {
-		return &url.URL{Path: Path}
+		return nil
 	}
 	if u = u.JoinPath(); !strings.HasPrefix(u.Path, Path) { // JoinPath resolves ".."
-		return &url.URL{Path: Path}
+		return nil
 	}
 	return &url.URL{Path: u.Path, RawQuery: u.RawQuery}
 }
@@ -93,14 +103,14 @@ func (c *Console) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if !loginOf(r).IsZero() {
 		failure = "Your login has ended. Log in again."
-		setLogin(w, r, access.Secret{})
+		setLogin(w, access.Secret{}, hasTLS(r))
 	}
 	w.Header().Set("WWW-Authenticate", "Bearer")
-	c.write(w, r, http.StatusUnauthorized, loginView(back, failure))
+	c.write(w, r, http.StatusUnauthorized, c.loginView(back, failure))
 }
 
 func (c *Console) loginPage(w http.ResponseWriter, r *http.Request) {
-	c.write(w, r, http.StatusOK, loginView(Path, ""))
+	c.write(w, r, http.StatusOK, c.loginView(Path, ""))
 }
 
 // logIn takes the secret only from the body, because addresses end up in logs and in the history.
@@ -120,10 +130,10 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", strconv.Itoa(int(refusal.RetryAfter/time.Second)+1))
 	}
 	if err != nil {
-		c.write(w, r, statusOf(err), loginView(back, "You are not logged in: "+shown(err.Error())))
+		c.write(w, r, statusOf(err), c.loginView(back, "You are not logged in: "+shown(err.Error())))
 		return
 	}
-	setLogin(w, r, login)
+	setLogin(w, login, hasTLS(r))
 	http.Redirect(w, r, backTo(back).String(), http.StatusSeeOther)
 }
 
@@ -139,7 +149,7 @@ func pastedToken(text string) access.Secret {
 }
 
 func logOut(w http.ResponseWriter, r *http.Request) {
-	setLogin(w, r, access.Secret{})
+	setLogin(w, access.Secret{}, hasTLS(r))
 	http.Redirect(w, r, Path, http.StatusSeeOther)
 }
 

@@ -27,6 +27,7 @@ type view struct {
 	Leader   string
 	Sharded  bool
 	User     string // "" if the console has no login
+	Person   string // who acts as User, after single sign-on
 	Login    bool   // the user can log in
 	Logout   bool
 	Offers   []offer // the buttons beside the title
@@ -59,6 +60,7 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 		v.Login = o.Users.Rules().HasUsers()
 	} else {
 		v.User, v.Logout = c.principal.User, !loginOf(r).IsZero()
+		v.Person = cmp.Or(c.principal.Identity.Name, c.principal.Identity.Subject)
 	}
 	c.console.write(w, r, status, v)
 }

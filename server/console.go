@@ -20,14 +20,14 @@ import (
 
 // newConsole returns the web console of the node, and what ends it. It returns nil if the console
 // is off.
-func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func()) {
+func newConsole(a httpAccess, signIn console.SignIn, log *slog.Logger) (web *console.Console, end func()) {
 	c := a.conf
 	if !hasConsole(c) {
 		return nil, func() {}
 	}
 	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
 	w := console.New(console.Options{
-		Users: consoleUsers{a},
+		Users: consoleUsers{a}, SignIn: signIn,
 		Write: c.Console == config.ConsoleWrite, HideBodies: !c.ConsoleBodies,
 		Hosts:  []string{advertised},
 		Memory: memoryLimit(c) / int64(max(1, c.Nodes)),
@@ -130,6 +130,11 @@ func (u consoleUsers) LogIn(r *http.Request, name string, secret access.Secret, 
 	if err != nil {
 		return access.Secret{}, err
 	}
+	return signLogin(b, r, p, secret, until)
+}
+
+// signLogin returns the login of an authenticated principal, and audits it.
+func signLogin(b *broker.Broker, r *http.Request, p access.Principal, secret access.Secret, until time.Time) (access.Secret, error) {
 	login, err := b.SignLogin(p, secret, until)
 	if err == nil {
 		b.Audit(broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Protocol: broker.ProtocolConsole, Op: "login"})

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"crypto/hkdf"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -21,12 +22,13 @@ const (
 	keyFileMax  = 64 << 10
 )
 
-// keys are derived from the cluster keys. Links and gossip have different ones, so that
-// a leak of one does not affect the other. Each list begins with the key in use; the key that
+// keys are derived from the cluster keys. Links, gossip and logins have different ones, so that
+// a leak of one does not affect the others. Each list begins with the key in use; the key that
 // is only accepted follows, if there is one.
 type keys struct {
 	link   [][]byte // nil: links are not authenticated
 	gossip [][]byte // nil: gossip is not encrypted
+	login  [][]byte // for single sign-on at the console; never empty
 	ids    []string // not secret; operators compare them between nodes
 }
 
@@ -38,6 +40,9 @@ const (
 // readKeys reads the files of the cluster key, if the node has one.
 func readKeys(c *config.Config) (k keys, err error) {
 	if c.ClusterKeyFile == "" {
+		// Only this process will accept its logins.
+		k.login = [][]byte{make([]byte, derivedKeyBytes)}
+		rand.Read(k.login[0])
 		return k, nil
 	}
 	secret, err := readSecret(c.ClusterKeyFile)
@@ -77,8 +82,10 @@ func (k *keys) add(path string, secret []byte) error {
 	link, err1 := hkdf.Key(sha256.New, secret, nil, "ferrymq link", derivedKeyBytes)
 	gossip, err2 := hkdf.Key(sha256.New, secret, nil, "ferrymq gossip", derivedKeyBytes)
 	id, err3 := hkdf.Key(sha256.New, secret, nil, "ferrymq key id", keyIDBytes)
+	login, err4 := hkdf.Key(sha256.New, secret, nil, "ferrymq console login", derivedKeyBytes)
+	k.login = append(k.login, login)
 	k.link, k.gossip, k.ids = append(k.link, link), append(k.gossip, gossip), append(k.ids, hex.EncodeToString(id))
-	return errors.Join(err1, err2, err3)
+	return errors.Join(err1, err2, err3, err4)
 }
 
 // useKeys changes the cluster keys of a running node. Open links stay open. Only the supervisor's

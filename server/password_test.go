@@ -44,7 +44,7 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 
 	r := httptest.NewRequest(http.MethodPost, "http://mq.example.com/console/login", nil) // its address is not loopback
 	r.PostForm = url.Values{"name": {"admin"}, "token": {password}}
-	web, end := newConsole(a, slog.New(slog.DiscardHandler))
+	web, end := newConsole(a, nil, slog.New(slog.DiscardHandler))
 	defer end()
 	answer := httptest.NewRecorder()
 	web.ServeHTTP(answer, r)

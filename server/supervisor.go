@@ -104,7 +104,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	s.base.MustRegister(cluster.RaftMetrics()...)
 	s.base.MustRegister(budgetMetrics(s.budget)...)
 	from := sources{node: s.gather, queues: s.queueMetrics, ready: s.Ready, alarm: s.Alarm, access: httpAccess{c, s.brokerForClients}}
-	from.web, s.endConsole = newConsole(from.access, s.log)
+	from.web, s.endConsole = newConsole(from.access, newSignIn(from.access, sec, s.log), s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
 		return nil, errors.Join(err, s.leaveDir())

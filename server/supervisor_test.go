@@ -47,7 +47,7 @@ func startReady(t *testing.T, c *config.Config) *Supervisor {
 // Routes returns the patterns of all HTTP routes, for the external tests.
 func Routes(t *testing.T) []string {
 	a := httpAccess{nodeConfig(t, config.ConsoleWrite), func() (*broker.Broker, error) { return nil, errNotStarted }}
-	web, end := newConsole(a, slog.New(slog.DiscardHandler))
+	web, end := newConsole(a, nil, slog.New(slog.DiscardHandler))
 	defer end()
 	return slices.AppendSeq(web.Routes(), maps.Keys(sources{web: web}.routes(true)))
 }

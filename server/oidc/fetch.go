@@ -29,6 +29,8 @@ type endpoints struct {
 	Keys          string `json:"jwks_uri"`
 	Authorization string `json:"authorization_endpoint"`
 	Token         string `json:"token_endpoint"`
+
+	AuthMethods []string `json:"token_endpoint_auth_methods_supported"`
 }
 
 type keysDocument struct {

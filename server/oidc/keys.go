@@ -81,6 +81,9 @@ func newIssuer(s Settings, dir string, log *slog.Logger) (_ *issuer, err error) 
 	if i.client, err = newClient(s.CA); err != nil {
 		return nil, err
 	}
+	if _, err := i.clientSecret(); err != nil {
+		return nil, err
+	}
 	first := &state{}
 	if s.Keys != "" {
 		if first, err = i.readKeys(); err != nil {
