@@ -42,12 +42,12 @@ func startDev(t *testing.T) *site {
 }
 
 // startServers starts three processes, with TLS and users if secure is set.
-func startServers(t *testing.T, secure bool) *site {
+func startServers(t *testing.T, secure bool, args ...string) *site {
 	s, scheme := &site{}, "http://"
 	if secure {
 		scheme = "https://"
 	}
-	s.cluster = nodestest.Start(t, nodes.Options{Secure: secure, ArgsOf: func(int) []string {
+	s.cluster = nodestest.Start(t, nodes.Options{Secure: secure, Args: args, ArgsOf: func(int) []string {
 		address, amqp := ports.ForTest(t), ports.ForTest(t)
 		s.api, s.amqp = append(s.api, scheme+address), append(s.amqp, amqp)
 		return []string{"--api", address, "--amqp", amqp}

@@ -2,5 +2,7 @@
 // in examples/workers, boto3, pika, Celery and aws-sdk-go-v2. `make test-doors` installs them and runs it.
 // `make test-oslo` does the same for oslo.messaging, whose test has the build tag long.
 //
-// It is a module of its own, so that the product does not require the SDK of AWS.
+// It also tests single sign-on, with the provider of zitadel/oidc and Chromium.
+//
+// It is a module of its own, so that the product requires neither that provider nor the SDK of AWS.
 package doors
