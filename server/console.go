@@ -137,7 +137,7 @@ func (u consoleUsers) LogIn(r *http.Request, name string, secret access.Secret, 
 func signLogin(b *broker.Broker, r *http.Request, p access.Principal, secret access.Secret, until time.Time) (access.Secret, error) {
 	login, err := b.SignLogin(p, secret, until)
 	if err == nil {
-		b.Audit(broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Protocol: broker.ProtocolConsole, Op: "login"})
+		b.Audit(broker.AuditEvent{User: p.User, Identity: p.Identity, Address: r.RemoteAddr, Protocol: broker.ProtocolConsole, Op: "login"})
 	}
 	return login, asRefusal(err)
 }

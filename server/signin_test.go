@@ -132,6 +132,11 @@ func TestSignInAcrossNodes(t *testing.T) {
 	require.NoError(t, err)
 	b.waitFor("/console/", "Your login has ended")
 	refused(http.StatusUnauthorized, p.begin(a, "", nil), "user ops does not exist")
+	log, err := os.ReadFile(b.conf.AuditLog)
+	require.NoError(t, err)
+	require.True(t, slices.ContainsFunc(strings.Split(string(log), "\n"), func(line string) bool {
+		return strings.Contains(line, `"op":"login","name":"","outcome":"ok"`) && strings.Contains(line, "@example.com")
+	}), "the audit log names the person: %s", log)
 }
 
 func TestSignInWithoutClusterKeyIsValidAtOneNode(t *testing.T) {
