@@ -11,6 +11,7 @@
 //	identity.json  the node's name, server ID and cluster, with a copy in
 //	               identity.json.copy
 //	last-backup    the time of the newest backup that the node has served
+//	oidc-keys-*    the last public keys of each OpenID Connect issuer
 //	group-0/       the stores of group 0; see package cluster/store
 //	group-0.old-1/ what a rebuild or a recovery has replaced
 //	group-0.new/   what a recovery is writing; see recover.go

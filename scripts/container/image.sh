@@ -87,6 +87,7 @@ go)
 	goroot=$(go env GOROOT) modules=$(go env GOMODCACHE) cache=$(go env GOCACHE)
 	pack_base
 	go_files >"$work/files"
+	echo /etc/ssl/certs/ca-certificates.crt >>"$work/files" # for root.sh
 	sed 's|^/||' "$work/files" | sort -u | tar -rhf "$work/root.tar" -C / -T -
 	docker import -c "ENV PATH=$goroot/bin:/bin GOMODCACHE=$modules GOCACHE=$cache GOPROXY=off GOTOOLCHAIN=local" \
 		-c "LABEL stand-in=$name" "$work/root.tar" "$name"

@@ -14,6 +14,13 @@ chmod 1777 data var/lib/rabbitmq
 printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh nobody:x:65534:65534::/:/bin/false >etc/passwd
 printf '%s\n' root:x:0: rabbitmq:x:999: nobody:x:65534: nogroup:x:65534: >etc/group
 
+# The public CAs verify OpenID Connect issuers. Nodes and users are verified only by --tls-ca.
+mkdir -p etc/ssl/certs
+for bundle in /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/cert.pem; do
+	[ ! -s $bundle ] || break
+done
+cat "$bundle" >etc/ssl/certs/ca-certificates.crt || { echo "$0: install the package ca-certificates" >&2 && exit 1; }
+
 # `docker cp` needs this directory for elasticmq.conf, and BusyBox lacks it.
 mkdir -p opt
 

@@ -109,6 +109,7 @@ echo "$target: the programs run with their old URLs, and rabbitmqadmin lists the
 prints 'ferry_build_info.*version="[0-9.]+[^"]*\+[0-9a-f]{12}' docker exec "$elasticmq" wget -Y off -qO- http://127.0.0.1:7702/metrics
 prints open docker exec "$elasticmq" /bin/sh -c 'nc -w 2 localhost 9324 </dev/null && echo open'
 prints GPL-2.0 docker exec "$elasticmq" cat /THIRD-PARTY.txt
+prints CERTIFICATE docker exec "$elasticmq" grep -m1 BEGIN /etc/ssl/certs/ca-certificates.crt
 echo "$target: the image has sh, wget and nc, and names their licence"
 
 compose down

@@ -1,0 +1,50 @@
+package oidc
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/testkit/oidctest"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func TestRulesMatchClaims(t *testing.T) {
+	c := claims{
+		"sub": "system:serviceaccount:shop:worker", "groups": []any{1.0, "CN=mq, OU=it"}, "scope": "read write", "name": "a b",
+		"https://example.com/role": "ops", "kubernetes.io": map[string]any{"serviceaccount": map[string]any{"name": "worker"}},
+		"a.b": "whole", "a": map[string]any{"b": "path"}, "email": "ops@example.com",
+	}
+	for text, want := range map[string]bool{
+		"sub=system:serviceaccount:shop:worker": true, "sub=system": false,
+		"groups=CN=mq, OU=it": true, "groups=CN=mq": false,
+		"scope=write": true, "name=a": false,
+		"https://example.com/role=ops": true, "kubernetes.io.serviceaccount.name=worker": true,
+		"a.b=whole": true, "a.b=path": false,
+		"email=ops@example.com": false,
+	} {
+		r, err := ParseRule("ops:" + text)
+		require.NoError(t, err)
+		require.Equal(t, want, r.matches(c), text)
+	}
+}
+
+func TestAJWTIsTheUserOfTheFirstMatchUntilItEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id, s := oidctest.New(t, issuerURL), settingsOf(issuerURL)
+		s.NameClaim, s.Users = "email", append([]string{"first:email=ops@example.com"}, s.Users...)
+		v := runVerifier(t, t.TempDir(), id, s)
+		token := id.Token(oidctest.Claims{"email": "ops@example.com", "email_verified": true, "aud": []string{"other", s.Audience}})
+		p, err := v.Verify(t.Context(), access.NewSecret(token))
+		require.NoError(t, err)
+		require.Equal(t, access.Principal{User: "first", Identity: access.Identity{
+			Issuer: id.URL, Subject: oidctest.Subject, Name: "ops@example.com", Expires: time.Now().Add(time.Hour + Leeway).Unix(),
+		}}, p)
+		pass(time.Hour + Leeway - 1)
+		require.Equal(t, "accepted", v.judge(token))
+		pass(1)
+		require.Contains(t, v.judge(token), "expired")
+	})
+}
