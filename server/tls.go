@@ -52,6 +52,9 @@ func loadSecurity(c *config.Config, log *slog.Logger) (_ *security, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSecurity, err)
 	}
+	if c.ConsoleURL != "" && c.Console == config.ConsoleOff {
+		log.Warn("--oidc-client-id and --console-url have no effect, because the console is off: add --console read or --console write")
+	}
 	s := &security{issuers: issuers, conf: c, log: log, refusals: transport.NewLimitedLog(log)}
 	s.notReloaded.Store("")
 	if s.keys, err = readKeys(c); err != nil {

@@ -55,7 +55,9 @@ func runVerifier(t *testing.T, dir string, h http.Handler, all ...Settings) runn
 		i.client.Transport = inMemory{h}
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	go v.Run(ctx)
+	var run sync.WaitGroup
+	run.Go(func() { v.Run(ctx) })
+	t.Cleanup(run.Wait)
 	synctest.Wait()
 	return running{v, t, stop}
 }
