@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/sys/wholefile"
 	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/jwt"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -21,14 +22,14 @@ import (
 //
 //	# a comment
 //	url: ferrys://a,b,c
-//	token: USER.ID.SECRET
+//	token: USER.ID.SECRET, or a JWT
 //	login: NAME
 //	password: PASSWORD
 //	the user's certificate with its intermediates, then its key, in PEM format
 //	the certificates of the trusted authorities, in PEM format
 //
 // So ca.pem alone is the credentials file of an anonymous client, and curl accepts a credentials
-// file for --cert and --cacert.
+// file for --cert and --cacert. A file with nothing but a JWT is a credentials file too.
 type Credentials struct {
 	URL   string
 	Token access.Secret
@@ -56,7 +57,7 @@ func credentialsError(reason error) error {
 }
 
 // ReadCredentials reads and checks a credentials file. The path may also be a directory with the files
-// username, password and, for TLS, ca.crt, as Kubernetes mounts secrets. No error quotes a secret.
+// username and password, or token, and for TLS ca.crt, as Kubernetes mounts secrets. No error quotes a secret.
 func ReadCredentials(path string) (Credentials, error) {
 	// A secret that was passed in place of a path must not reach the errors below, which quote the path.
 	if isToken(path) || strings.Contains(path, "\n") || strings.Contains(path, pemBegin) {
@@ -103,45 +104,78 @@ func readRegular(path string) ([]byte, error) {
 const (
 	usernameFile = "username"
 	passwordFile = "password"
+	tokenFile    = "token"
 	caFile       = "ca.crt"
+	// namespaceFile marks the directory that Kubernetes mounts into every pod. Its ca.crt is that of the API server.
+	namespaceFile = "namespace"
 )
 
-// readSecretDirectory reads credentials from one file for each part. It drops a byte order mark (U+FEFF) and line
-// ends.
-func readSecretDirectory(dir string) (Credentials, error) {
-	var lines []string
-	for _, name := range []string{usernameFile, passwordFile} {
-		text, err := readRegular(filepath.Join(dir, name))
+// readSecretDirectory reads credentials from one file for each part.
+func readSecretDirectory(dir string) (c Credentials, err error) {
+	if hasTokenFile(dir) {
+		token, err := readPart(dir, tokenFile)
+		c.Token = access.NewSecret(token)
+		if err != nil || hasFile(dir, namespaceFile) {
+			return c, err
+		}
+	} else {
+		if c.Login, err = readPart(dir, usernameFile); err != nil {
+			return c, err
+		}
+		password, err := readPart(dir, passwordFile)
 		if err != nil {
-			return Credentials{}, fmt.Errorf("want a credentials file, or a directory with the files %s and %s: %w", usernameFile, passwordFile, err)
+			return c, err
 		}
-		line := strings.TrimRight(strings.TrimPrefix(string(text), "\uFEFF"), "\r\n") // a password may have spaces at its ends
-		if name == usernameFile {
-			line = strings.TrimSpace(line)
-		}
-		if line == "" {
-			return Credentials{}, fmt.Errorf("the file %s is empty", name)
-		}
-		lines = append(lines, line)
+		c.Password = access.NewSecret(password)
 	}
-	ca, err := readRegular(filepath.Join(dir, caFile))
+	c.CA, err = readRegular(filepath.Join(dir, caFile))
 	if errors.Is(err, os.ErrNotExist) { // ca.crt is optional
 		err = nil
 	}
-	return Credentials{Login: lines[0], Password: access.NewSecret(lines[1]), CA: ca}, err
+	return c, err
+}
+
+// readPart reads one file of a directory. It drops a byte order mark (U+FEFF) and line ends.
+func readPart(dir, name string) (string, error) {
+	text, err := readRegular(filepath.Join(dir, name))
+	if err != nil {
+		return "", fmt.Errorf("want a credentials file, or a directory with the files %s and %s, or %s: %w", usernameFile, passwordFile, tokenFile, err)
+	}
+	line := strings.TrimRight(strings.TrimPrefix(string(text), "\uFEFF"), "\r\n")
+	if name != passwordFile { // a password may have spaces at its ends
+		line = strings.TrimSpace(line)
+	}
+	if line == "" {
+		return "", fmt.Errorf("the file %s is empty", name)
+	}
+	return line, nil
+}
+
+// hasTokenFile reports whether the secret of a directory is a token. A password beside it wins.
+func hasTokenFile(dir string) bool { return hasFile(dir, tokenFile) && !hasFile(dir, passwordFile) }
+
+// hasFile does not follow a link, whose target Kubernetes may be replacing.
+func hasFile(dir, name string) bool {
+	_, err := os.Lstat(filepath.Join(dir, name))
+	return err == nil
 }
 
 // secretFile returns the file that has the secret of the credentials at a path.
 func secretFile(path string) string {
-	if isDirectory(path) {
-		return filepath.Join(path, passwordFile)
+	switch {
+	case !isDirectory(path):
+		return path
+	case hasTokenFile(path):
+		return filepath.Join(path, tokenFile)
 	}
-	return path
+	return filepath.Join(path, passwordFile)
 }
 
+// isToken reports whether a text has the form of a FerryMQ token or a JWT.
 func isToken(text string) bool {
-	_, err := access.ParseToken(access.NewSecret(strings.TrimSpace(text)))
-	return err == nil
+	text = strings.TrimSpace(text)
+	_, err := access.ParseToken(access.NewSecret(text))
+	return err == nil || jwt.Is(text)
 }
 
 const (
@@ -169,6 +203,8 @@ func parseCredentials(text string) (c Credentials, err error) {
 			if strings.HasPrefix(line, pemEnd) {
 				err, block = c.addBlock(block), nil
 			}
+		case jwt.Is(line):
+			err = c.addField("token: " + line)
 		case line != "" && line[0] != '#':
 			err = c.addField(line)
 		}
@@ -187,7 +223,7 @@ func (c *Credentials) addField(line string) error {
 	name, value, _ := strings.Cut(line, ":")
 	switch value = strings.TrimSpace(value); {
 	case name != "url" && name != "token" && name != "login" && name != "password":
-		return errors.New(`expected "url:", "token:", "login:", "password:", a PEM block or a comment`)
+		return errors.New(`expected "url:", "token:", "login:", "password:", a JWT, a PEM block or a comment`)
 	case value == "":
 		return fmt.Errorf("%s has no value", name)
 	case name == "url" && c.URL == "":

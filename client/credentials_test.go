@@ -68,6 +68,42 @@ func TestMountedSecretIsALogin(t *testing.T) {
 	require.ErrorContains(t, err, "password has mode 0644")
 }
 
+// sampleJWT has the header {"alg":"ES256"} and the claims {"sub":"worker"}.
+const sampleJWT = "eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJ3b3JrZXIifQ.c2lnbmF0dXJl"
+
+func TestTokenFileIsALogin(t *testing.T) {
+	_, _, withCert := sampleCredentials(t)
+	dir := t.TempDir()
+	write := func(name, text string) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o640))
+	}
+	read := func(path string) Credentials {
+		c, err := ReadCredentials(path)
+		require.NoError(t, err)
+		return c
+	}
+	for _, text := range []string{sampleJWT, sampleJWT + "\n", "\uFEFF" + sampleJWT + " \r\n"} {
+		write(tokenFile, text)
+		for _, path := range []string{dir, fileWith(t, text), fileWith(t, string(read(dir).Encode()))} {
+			require.Equal(t, sampleJWT, read(path).Token.Reveal())
+		}
+	}
+	o := options{credentials: dir}
+	_, _, err := o.resolve("ferry://a")
+	require.ErrorContains(t, err, "only with TLS")
+	_, _, err = o.resolve("ferrys://a")
+	require.NoError(t, err)
+
+	write(caFile, string(withCert.CA))
+	require.Equal(t, withCert.CA, read(dir).CA)
+	write(namespaceFile, "shop")
+	require.Empty(t, read(dir).CA, "it is the CA of Kubernetes")
+
+	write(usernameFile, "ann")
+	write(passwordFile, "secret")
+	require.Equal(t, Credentials{Login: "ann", Password: access.NewSecret("secret"), CA: withCert.CA}, read(dir))
+}
+
 func TestCredentialsSurviveEditors(t *testing.T) {
 	_, withToken, withCert := sampleCredentials(t)
 	for _, want := range []Credentials{withToken, withCert, {CA: withCert.CA}} {
@@ -90,6 +126,7 @@ func TestMistakesInCredentialsAreNamedWithoutSecrets(t *testing.T) {
 		{directoryWith(t, "ann", token+"\n"+token), "one line"},
 		{filepath.Join(t.TempDir(), "missing"), "missing"},
 		{token, "expected the path"},
+		{sampleJWT, "expected the path"},
 		{key, "expected the path"},
 		{fileWith(t, ""), "empty"},
 		{fileWith(t, "\xff\xfeu\x00"), "UTF-16"},

@@ -78,7 +78,8 @@ const (
 func (d *dialer) dial(addr string, next []string) {
 	d.dialing = true
 	spares, after := slices.Clone(next[:min(len(next), sparesMax)]), spareAfter
-	if d.everConnected {
+	reconnects := d.everConnected
+	if reconnects {
 		after *= 2
 	}
 	if addr == d.hinted { // another node would only repeat the hint
@@ -86,20 +87,20 @@ func (d *dialer) dial(addr string, next []string) {
 	}
 	d.hinted = ""
 	d.conn.goroutines.Go(func() {
-		d.dialed <- d.firstLink(addr, spares, after) // capacity 1 is enough, because only one dial runs at a time
+		d.dialed <- d.firstLink(addr, spares, after, reconnects) // capacity 1 is enough, because only one dial runs at a time
 	})
 }
 
 // firstLink returns the result of a dial to addr, or an earlier link to a spare address. It ignores the
 // errors of spares, because the round dials them again later.
-func (d *dialer) firstLink(addr string, spares []string, after time.Duration) dialResult {
+func (d *dialer) firstLink(addr string, spares []string, after time.Duration, reconnects bool) dialResult {
 	ctx, cancel := context.WithCancel(d.shardConn.ctx)
 	defer cancel()
 	results, decided := make(chan dialResult), make(chan struct{})
 	defer close(decided)
 	start := func(addr string) {
 		d.conn.goroutines.Go(func() {
-			l, err := dialLink(ctx, addr, &d.conn.opts, d.shardConn.out.wake)
+			l, err := dialLink(ctx, addr, &d.conn.opts, d.shardConn.out.wake, reconnects)
 			select {
 			case results <- dialResult{addr, l, err}:
 			case <-decided:

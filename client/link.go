@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/text/jwt"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -65,13 +66,24 @@ type link struct {
 
 var eventPool = sync.Pool{New: func() any { return new(transport.Events) }}
 
-// dialLink connects to a node and performs the handshake.
-func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) (*link, error) {
+// dialLink connects to a node and performs the handshake. If a client reconnects and the node refuses its JWT, it waits
+// a little for the next one.
+func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}, reconnects bool) (*link, error) {
 	credentials, err := o.readCredentials()
-	if err == nil {
-		err = o.checkUse(credentials, addr)
-	}
 	if err != nil {
+		return nil, err
+	}
+	l, err := dialWith(ctx, addr, o, wake, credentials)
+	if reconnects && errors.Is(err, ErrDenied) && jwt.Is(credentials.Token.Reveal()) {
+		if renewed, ok := o.awaitRenewal(ctx, credentials); ok {
+			return dialWith(ctx, addr, o, wake, renewed)
+		}
+	}
+	return l, err
+}
+
+func dialWith(ctx context.Context, addr string, o *options, wake chan struct{}, credentials Credentials) (*link, error) {
+	if err := o.checkUse(credentials, addr); err != nil {
 		return nil, err
 	}
 	began := time.Now()

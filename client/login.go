@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -46,6 +47,29 @@ func (o *options) readCredentials() (Credentials, error) {
 		return Credentials{}, nil
 	}
 	return ReadCredentials(o.credentials)
+}
+
+const (
+	// renewalWait is how long the cluster keeps the unacked messages of a client without a connection.
+	renewalWait = api.GraceConnectionMillis * time.Millisecond
+	renewalPoll = 100 * time.Millisecond
+)
+
+// awaitRenewal waits until the file has another token than the refused one. The program that renews a JWT may be a
+// little late, and the usual pause after a refusal would cost the consumers their messages.
+func (o *options) awaitRenewal(ctx context.Context, refused Credentials) (Credentials, bool) {
+	ctx, cancel := context.WithTimeout(ctx, renewalWait)
+	defer cancel()
+	for poll := time.Tick(renewalPoll); ; {
+		if c, err := o.readCredentials(); err == nil && c.Token.Reveal() != refused.Token.Reveal() {
+			return c, true
+		}
+		select {
+		case <-poll:
+		case <-ctx.Done():
+			return Credentials{}, false
+		}
+	}
 }
 
 // checkUse returns why the credentials must not be used for an address, or nil. Credentials that are
