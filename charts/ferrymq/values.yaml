@@ -59,6 +59,22 @@ tls:
   # Further names for the certificate of that issuer.
   dnsNames: []
 
+# Single sign-on: see docs/operations/sso.md. It needs tls or auth.tokensWithoutTLS. A change restarts the nodes.
+oidc:
+  # The address at which browsers reach the console, for the button "Sign in".
+  consoleURL: ""
+  issuers: []
+  # - issuer: https://id.example.com/realms/main
+  #   audience: ferrymq
+  #   users: ["ops:groups=mq-admins"] # USER:CLAIM=VALUE; the first match counts
+  #   # The others are optional.
+  #   nameClaim: email
+  #   ca: TEXT # the CAs of the issuer's certificate, as PEM
+  #   keys: TEXT # a JSON key set, in place of discovery
+  #   clientID: ferrymq # adds the button; only one issuer can have it
+  #   existingClientSecret: mq-oidc # a secret of yours, with the key "client-secret"
+  #   scopes: [openid, email, groups]
+
 # The text of a file for `ferry apply`: FerryMQ's YAML, or RabbitMQ's export. Each upgrade applies it.
 definitions: ""
 # Or a secret of yours, with that text under the key "definitions".

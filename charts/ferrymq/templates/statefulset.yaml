@@ -1,5 +1,11 @@
 {{- $tls := include "ferrymq.tlsSecret" . }}
 {{- $domain := include "ferrymq.domain" . }}
+{{- $issuers := (.Values.oidc).issuers }}
+{{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+{{- if $issuers }}
+{{- /* A node reads its issuers only at the start, so a change must replace the pods. */}}
+{{- $_ := set $annotations "checksum/oidc" (toJson .Values.oidc | sha256sum) }}
+{{- end }}
 {{- $resources := deepCopy (.Values.resources | default dict) }}
 {{- if .Values.singleMachine }}
 {{- $_ := set $resources "requests" (dict "cpu" "100m" "memory" "128Mi") }}
@@ -19,7 +25,7 @@ spec:
   template:
     metadata:
       labels: {{- merge (include "ferrymq.nodeLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with $annotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
@@ -71,6 +77,9 @@ spec:
             {{- if .Values.auth.tokensWithoutTLS }}
             - --tokens-without-tls
             {{- end }}
+            {{- if $issuers }}
+            - --config=/oidc/ferry.yaml
+            {{- end }}
             {{- with .Values.machineVersion }}
             - --machine-version={{ . }}
             {{- end }}
@@ -120,6 +129,9 @@ spec:
             {{- if $tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- if $issuers }}
+            - {name: ferry-oidc, mountPath: /oidc, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -132,6 +144,20 @@ spec:
         {{- if $tls }}
         - name: tls
           secret: {secretName: {{ $tls }}, defaultMode: 0440}
+        {{- end }}
+        {{- if $issuers }}
+        - name: ferry-oidc
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: {name: {{ include "ferrymq.name" . }}-oidc}
+              {{- range $issuers }}
+              {{- with .existingClientSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items: [{key: client-secret, path: client-secret}]
+              {{- end }}
+              {{- end }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -114,7 +114,7 @@ func TestServicesSelectNodesAndNoJob(t *testing.T) {
 
 // helm upgrade --reuse-values does not add the defaults of new values.
 func TestValuesOfTheFirstChartKeepSelectorImageAndAffinity(t *testing.T) {
-	set := one[*apps.StatefulSet](t, render(t, "--set=backup=null,ingress=null,service.nodePorts=null,nameOverride=null,global.imageRegistry=other"))
+	set := one[*apps.StatefulSet](t, render(t, "--set=backup=null,oidc=null,ingress=null,service.nodePorts=null,nameOverride=null,global.imageRegistry=other"))
 	selector := &meta.LabelSelector{MatchLabels: map[string]string{
 		"app.kubernetes.io/name": "ferrymq", "app.kubernetes.io/instance": "mq", "app.kubernetes.io/component": "node",
 	}}
@@ -189,6 +189,55 @@ func TestIngressAndNodePortsLeadToTheService(t *testing.T) {
 	assert.Equal(t, []networking.IngressTLS{{Hosts: []string{"mq.example.com"}, SecretName: "web"}}, ingress.TLS)
 	assert.Equal(t, &networking.IngressServiceBackend{Name: service.Name, Port: networking.ServiceBackendPort{Name: service.Spec.Ports[1].Name}},
 		ingress.Rules[0].HTTP.Paths[0].Backend.Service)
+}
+
+const twoIssuers = `
+auth: {tokensWithoutTLS: true}
+oidc:
+  consoleURL: https://mq.example.com
+  issuers:
+    - {issuer: "https://a", audience: "1", users: ["ops:groups=cn=a,dc=b"], nameClaim: email, ca: "a\nb\n",
+       clientID: mq, existingClientSecret: mine, scopes: [openid, groups]}
+    - {issuer: "https://b", audience: mq, users: ["shop:sub=a:b"], keys: '{"keys": []}'}
+`
+
+func TestIssuersAndTheirFilesReachTheNodes(t *testing.T) {
+	objects := render(t, valuesFile(t, twoIssuers))
+	files, pod := one[*core.ConfigMap](t, objects), one[*apps.StatefulSet](t, objects).Spec.Template
+	assert.YAMLEq(t, `
+console-url: https://mq.example.com
+oidc-issuers:
+  - {issuer: "https://a", audience: "1", user: ["ops:groups=cn=a,dc=b"], name-claim: email, ca: /oidc/ca-0,
+     client-id: mq, client-secret-file: /oidc/client-secret, scopes: [openid, groups]}
+  - {issuer: "https://b", audience: mq, user: ["shop:sub=a:b"], keys: /oidc/keys-1}
+`, files.Data["ferry.yaml"])
+	assert.Equal(t, []string{"a\nb\n", `{"keys": []}`}, []string{files.Data["ca-0"], files.Data["keys-1"]})
+
+	volume, node := pod.Spec.Volumes[len(pod.Spec.Volumes)-1], pod.Spec.Containers[0]
+	assert.Contains(t, node.Args, "--config=/oidc/ferry.yaml")
+	assert.Contains(t, node.VolumeMounts, core.VolumeMount{Name: volume.Name, MountPath: "/oidc", ReadOnly: true})
+	assert.Equal(t, files.Name, volume.Projected.Sources[0].ConfigMap.Name)
+	assert.Equal(t, "mine", volume.Projected.Sources[1].Secret.Name)
+
+	changed := render(t, valuesFile(t, twoIssuers), "--set=oidc.issuers[1].audience=other")
+	assert.NotEqual(t, pod, one[*apps.StatefulSet](t, changed).Spec.Template, "a change restarts the nodes")
+}
+
+func TestWrongIssuersAreRefused(t *testing.T) {
+	for _, c := range []struct{ values, want string }{
+		{"oidc.consoleURL=", "needs oidc.consoleURL"},
+		{"oidc.issuers[1].clientID=b", "never contacted"},
+		{"oidc.issuers[2].issuer=https://c,oidc.issuers[2].audience=c,oidc.issuers[2].users={c:sub=c},oidc.issuers[2].clientID=c", "only one"},
+		{"oidc.issuers[1].existingClientSecret=b", "clientID"},
+		{"oidc.issuers[1].audience=", "audience"},
+		{"oidc.issuers[1].users[0]=admin:sub=a", "users"},
+		{"auth.tokensWithoutTLS=false", "needs tls"},
+		{"extraArgs[0]=--config=/mine", "configuration file"},
+		{"extraEnv[0].name=FERRY_CONFIG", "configuration file"},
+	} {
+		_, err := helm(t, "template", "mq", chart, valuesFile(t, twoIssuers), "--set", c.values)
+		assert.ErrorContains(t, err, c.want, c.values)
+	}
 }
 
 func TestARestoreMakesNoBackupsAndIsNoUpgrade(t *testing.T) {
