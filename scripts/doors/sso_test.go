@@ -229,7 +229,7 @@ func (s *ssoSite) loseProvider(t *testing.T) {
 	s.stopProvider()
 	const restarted = 2
 	n := s.cluster.Nodes()[restarted]
-	nodestest.Kill(t, n)
+	require.NoError(t, n.Stop(nodestest.Step(t))) // no kill: the node may still be saving the new key
 	s.cluster.Rejoin(t, s.admin, n)
 
 	require.Equal(t, http.StatusServiceUnavailable, s.status(t, restarted, unknown))
