@@ -40,15 +40,15 @@ func signIdentity(keys [][]byte, rules *access.Rules, p access.Principal, until 
 }
 
 // verifyIdentity returns the principal of a login from signIdentity.
-func verifyIdentity(keys [][]byte, rules *access.Rules, login access.Secret, now time.Time) (p access.Principal, _ error) {
+func verifyIdentity(keys func(access.Principal) [][]byte, rules *access.Rules, login access.Secret, now time.Time) (p access.Principal, _ error) {
 	data, signature, _ := strings.Cut(login.Reveal(), ".")
 	signed := func(key []byte) bool { return hmac.Equal([]byte(signature), []byte(loginSignature(key, data))) }
-	if !slices.ContainsFunc(keys, signed) {
-		return p, fmt.Errorf("%w: it was not signed with this node's key. Nodes share sign-ins only with the same --cluster-key-file", access.ErrLogin)
-	}
 	plain, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(data, identityPrefix))
 	switch {
 	case err != nil || json.Unmarshal(plain, &p) != nil:
+	case !slices.ContainsFunc(keys(p), signed):
+		return access.Principal{}, fmt.Errorf("%w: it was not signed with this node's key. "+
+			"Nodes share sign-ins only with the same --cluster-key-file, issuer and rules", access.ErrLogin)
 	case rules.User(p.User) == nil:
 		return access.Principal{}, fmt.Errorf("%w: user %s was removed", access.ErrLogin, p.User)
 	case rules.Valid(p, now):

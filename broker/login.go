@@ -191,7 +191,7 @@ func (b *Broker) SignLogin(p access.Principal, secret access.Secret, until time.
 	case err != nil, p.User == access.AnonymousUser:
 		return access.Secret{}, err
 	case p.Identity != access.Identity{}:
-		login, err = signIdentity(b.o.LoginKeys(), rules, p, until)
+		login, err = signIdentity(b.o.LoginKeys(p), rules, p, until)
 	case rules.ByPassword(p):
 		// The login carries a proof of the password: a value that only the slow hash of the right password gives.
 		// b.passwords has remembered it when Authenticate accepted the password.
@@ -211,7 +211,7 @@ func (b *Broker) VerifyLogin(login access.Secret, remote string) (access.Princip
 	}
 	var p access.Principal
 	if strings.HasPrefix(login.Reveal(), identityPrefix) {
-		p, err = verifyIdentity(b.o.LoginKeys(), rules, login, time.Now())
+		p, err = verifyIdentity(b.o.LoginKeys, rules, login, time.Now())
 	} else {
 		p, err = rules.VerifyLogin(login, time.Now())
 	}

@@ -73,9 +73,9 @@ type Options struct {
 	// that this node uses now, whether the cluster has users, and in open the result of Broker.OpenToAll.
 	OnRules func(applied *access.Rules, hasUsers, open bool)
 
-	// LoginKeys returns the keys for the console's logins by single sign-on. The first signs, and all are
+	// LoginKeys returns the keys for a principal's console login by single sign-on. The first signs, and all are
 	// accepted. Any goroutine calls it. Without it, such logins are refused.
-	LoginKeys func() [][]byte
+	LoginKeys func(access.Principal) [][]byte
 
 	// SQSKey returns the current SQS key. Any goroutine calls it. Without it, the node has none.
 	SQSKey func() SQSKey
@@ -182,7 +182,7 @@ func withDefaults(o Options) Options {
 		o.Paused = func(uint32) bool { return false }
 	}
 	if o.LoginKeys == nil {
-		o.LoginKeys = func() [][]byte { return nil }
+		o.LoginKeys = func(access.Principal) [][]byte { return nil }
 	}
 	if o.OnRules == nil {
 		o.OnRules = func(*access.Rules, bool, bool) {}

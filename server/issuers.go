@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -16,6 +18,21 @@ func (n *node) jwtVerifier() func(context.Context, access.Secret) (access.Princi
 		return nil
 	}
 	return n.security.issuers.Verify
+}
+
+// loginKeys is broker.Options.LoginKeys. A login has no claims to match again, so its keys depend on the settings
+// that have let the principal in. It ends when they change.
+func (n *node) loginKeys(p access.Principal) (keys [][]byte) {
+	settings := n.security.issuers.SettingsFor(p)
+	if settings == nil {
+		return nil
+	}
+	for _, key := range n.keys.Load().login {
+		mac := hmac.New(sha256.New, key)
+		mac.Write(settings)
+		keys = append(keys, mac.Sum(nil))
+	}
+	return keys
 }
 
 var issuerKeysDesc = prometheus.NewDesc("ferry_oidc_keys_timestamp_seconds",

@@ -147,3 +147,36 @@ func TestSignInWithoutClusterKeyIsValidAtOneNode(t *testing.T) {
 	require.Contains(t, a.want(http.StatusOK, "/console/"), "as user <b>ops</b>")
 	b.want(http.StatusUnauthorized, "/console/")
 }
+
+func TestSignInEndsWithItsRuleOrIssuer(t *testing.T) {
+	t.Parallel()
+	id, key, rule := oidctest.Start(t), filepath.Join(t.TempDir(), "key"), "ops:sub="+oidctest.Subject
+	require.NoError(t, os.WriteFile(key, []byte(rand.Text()+rand.Text()), 0o600))
+	start := func(t *testing.T, flags []string) *consoleNode {
+		n := consoleOf(t, "http://", doortest.Start(t, append(flags, "--console=read", "--cluster-key-file="+key)...))
+		n.setUser(access.User{Name: "ops", Look: []string{">"}})
+		return n
+	}
+	first := start(t, id.Flags(rule))
+	first.with("Authorization", "Bearer "+id.Token(nil)).waitFor("/console/", "as user <b>ops</b>")
+	answer, err := first.web.PostForm(first.http+"/console/login", url.Values{"token": {id.Token(nil)}})
+	require.NoError(t, err)
+	require.NoError(t, answer.Body.Close())
+	require.Len(t, answer.Cookies(), 1)
+	cookie := answer.Cookies()[0]
+	for name, c := range map[string]struct {
+		flags []string
+		want  string
+	}{
+		"a later rule":    {id.Flags(rule, "viewer:a=b"), "as user <b>ops</b>"},
+		"an earlier rule": {id.Flags("viewer:sub="+oidctest.Subject, rule), "Your login has ended"},
+		"another rule":    {id.Flags("ops:sub=other"), "Your login has ended"},
+		"another issuer":  {oidctest.Start(t).Flags(rule), "Your login has ended"},
+		"no issuer":       {nil, "Your login has ended"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			start(t, c.flags).with("Cookie", cookie.Name+"="+cookie.Value).waitFor("/console/", c.want)
+		})
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -80,6 +81,19 @@ func (v *Verifier) Verify(ctx context.Context, secret access.Secret) (access.Pri
 		}
 	}
 	return access.Principal{}, fmt.Errorf("%w: %.200q is no --oidc-issuer of this node", jwt.ErrForeign, t.Issuer)
+}
+
+// SettingsFor encodes the settings that decide who gets a principal's user: the issuer, its audience, and its rules
+// up to the last for that user. It returns nil if the issuer has no such rule.
+func (v *Verifier) SettingsFor(p access.Principal) []byte {
+	for _, i := range v.issuers {
+		for last, r := range slices.Backward(i.rules) {
+			if i.Issuer == p.Identity.Issuer && r.User == p.User {
+				return fmt.Appendf(nil, "%q %q %q", i.Issuer, i.Audience, i.Users[:last+1])
+			}
+		}
+	}
+	return nil
 }
 
 // token is a JWT that has not been verified.
