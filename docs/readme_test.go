@@ -16,12 +16,12 @@ func TestReadmeFigures(t *testing.T) {
 	assert.Regexp(t, `FerryMQ, Go \| FerryMQ, AMQP \| RabbitMQ [\d.]+ \| NATS [\d.]+ that syncs \|`, readme)
 	assert.Contains(t, table, "| FerryMQ, Go | FerryMQ, AMQP | RabbitMQ | NATS that syncs |")
 	for sentence, row := range map[string]string{
-		`wait for each confirm (\|.*)`:             `64 consumers, one in flight each N\n`,
-		`3 publishers with 256 in flight (\|.*)`:   `at each node, 256 in flight each N\n`,
-		`a single confirm, in ms (\|.*)`:           `publish at a time, median, in ms N\n`,
-		`send each other (\S+) bytes`:              `\n\| FerryMQ, AMQP \| N \|`,
-		`byte of JSON, and (\S+) with`:             `#compress-the-traffic-between-zones\) \| N \|`,
-		`confirmed again after (\S+) ms`:           `failover takes N ms in the median`,
+		`wait for each confirm (\|.*)`:            `64 consumers, one in flight each N\n`,
+		`3 publishers with 256 in flight (\|.*)`:  `at each node, 256 in flight each N\n`,
+		`a single confirm, in ms (\|.*)`:          `publish at a time, median, in ms N\n`,
+		`send each other (\S+) bytes`:             `\n\| FerryMQ, AMQP \| N \|`,
+		`byte of JSON, and (\S+) with`:            `#compress-the-traffic-between-zones\) \| N \|`,
+		`confirmed again after (\S+) ms`:          `failover takes N ms in the median`,
 		`two million waiting messages in (\S+) M`: `two million waiting messages \| N MiB`,
 	} {
 		if figure := regexp.MustCompile(sentence).FindStringSubmatch(readme); assert.NotNil(t, figure, sentence) {

@@ -96,6 +96,8 @@ func (c *Config) validateOIDC(m *mistakes) {
 		}
 	case err != nil || u.Host == "" || u.User != nil || (u.Scheme != "http" && u.Scheme != "https") || strings.ContainsAny(c.ConsoleURL, "?#"):
 		m.add("console-url", "--oidc-client-id needs the URL under which people reach the console, such as https://mq.example.com")
+	case u.Path != "" && u.Path != "/console":
+		m.add("console-url", "the console is always at /console, and cannot be below another path")
 	}
 }
 

@@ -35,6 +35,7 @@ func TestMistakesInIssuersAreNamed(t *testing.T) {
 		{issuerFlags + "--oidc-user=ops:a=b,dev:a=c", "", "several rules"},
 		{issuerFlags + "--oidc-scopes=email", "", "--oidc-client-id: required"},
 		{issuerFlags + "--oidc-client-id=mq", "", "--console-url"},
+		{issuerFlags + "--oidc-client-id=mq --console-url=https://example.com/mq", "", "another path"},
 		{issuerFlags + "--oidc-client-id=mq", issuerFile + "  client-id: mq", "only one issuer"},
 		{"--oidc-issuer=https://pods.example", issuerFile, "is given twice"},
 		{"", issuerFile + "  users: x", ":5: users: no such setting"},
