@@ -31,13 +31,13 @@ func TestReadmeFigures(t *testing.T) {
 }
 
 func TestReadmeNamesTheModuleAndItsGoVersion(t *testing.T) {
-	mod := regexp.MustCompile(`(?s)^module (\S+).*?\ngo (\S+)`).FindStringSubmatch(read(t, "../go.mod"))
+	mod := regexp.MustCompile(`(?s)^module (\S+).*?\ngo (\S+)\s+toolchain go(\S+)`).FindStringSubmatch(read(t, "../go.mod"))
 	require.NotNil(t, mod)
 	readme := read(t, "../README.md")
 	assert.Contains(t, readme, `import "`+mod[1]+`/client"`)
 	assert.Contains(t, readme, "Go "+mod[2]+" or later")
 	assert.Contains(t, read(t, "guides/install.md"), "Go "+mod[2]+" or later")
-	assert.Contains(t, read(t, "../Dockerfile"), "GO_IMAGE=golang:"+mod[2]+"-")
+	assert.Contains(t, read(t, "../Dockerfile"), "GO_IMAGE=golang:"+mod[3]+"-")
 }
 
 // make compose-test runs the first block of compose.md.

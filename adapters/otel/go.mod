@@ -1,6 +1,6 @@
 module github.com/ferrymq/ferrymq/adapters/otel
 
-go 1.26.8
+go 1.26.0
 
 require (
 	github.com/ferrymq/ferrymq v0.0.0-20261231220613-d99f8c0ccbd8
