@@ -19,7 +19,7 @@ import (
 // then waits until they are open.
 
 // Backup writes a consistent copy of everything in the cluster to w, in the format of
-// docs/internals/backup-format.md. It has every message that was confirmed before the call,
+// cluster/backup/backup-format.md. It has every message that was confirmed before the call,
 // except those of memory queues. If a shard has no leader, the error Is ErrBusy and names it.
 // Backup calls progress, if it is not nil, with the number of bytes written and the size of the
 // backup; the size is 0 while the cluster prepares the backup.

@@ -15,7 +15,7 @@ import (
 // file or directory, and to a heading in it if the link names one.
 func TestLinks(t *testing.T) {
 	var pages []string
-	for _, pattern := range []string{"*.md", "*/*.md", "../*.md", "../jepsen/*.md", "../examples/*/*.md", "../adapters/*/*.md", "../fsm/testdata/*.md", "../transport/testdata/*/*.md"} {
+	for _, pattern := range []string{"*.md", "*/*.md", "../*.md", "../jepsen/*.md", "../transport/*.md", "../cluster/backup/*.md", "../examples/*/*.md", "../adapters/*/*.md", "../fsm/testdata/*.md", "../transport/testdata/*/*.md"} {
 		found, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		pages = append(pages, found...)

@@ -16,7 +16,7 @@ func TestEveryPageHasTheSamePolicyProtect(t *testing.T) {
 	command := regexp.MustCompile(`policy set protect\b.*`)
 	want := regexp.QuoteMeta("policy set protect '.*' '" + policy.Protection.String() + "' --operator")
 	var found []string
-	for _, pattern := range []string{"../README.md", "*.md", "*/*.md", "../examples/*/*.md", "../cmd/ferry/internal/cli/testdata/help.golden"} {
+	for _, pattern := range []string{"../README.md", "*.md", "*/*.md", "../jepsen/*.md", "../transport/*.md", "../cluster/backup/*.md", "../examples/*/*.md", "../cmd/ferry/internal/cli/testdata/help.golden"} {
 		pages, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		for _, page := range pages {

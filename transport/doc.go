@@ -1,6 +1,6 @@
 // Package transport implements FerryMQ's network protocol: the preface of a connection,
 // frames with checksums, their bodies, a connection with a bounded outbox, the shared
-// port, and an interface to the network. docs/internals/protocol.md specifies the protocol for
+// port, and an interface to the network. protocol.md specifies the protocol for
 // authors of clients in other languages.
 //
 // The package knows nothing of sessions, queues or Raft: it only transports their

@@ -16,11 +16,11 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
-// specification returns the text of docs/internals/protocol.md and docs/internals/protocol-nodes.md.
+// specification returns the text of protocol.md and protocol-nodes.md.
 func specification(t *testing.T) string {
 	t.Helper()
 	var text []byte
-	for _, page := range []string{"../docs/internals/protocol.md", "../docs/internals/protocol-nodes.md"} {
+	for _, page := range []string{"protocol.md", "protocol-nodes.md"} {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -19,7 +19,7 @@ func eachPlan(f func(Plan)) {
 
 func TestConsecutiveSeedsHaveEveryPair(t *testing.T) {
 	all := Pairs()
-	require.Len(t, all, 69, "the number in docs/internals/faults.md")
+	require.Len(t, all, 69, "the number in jepsen/faults.md")
 	var chosen []Pair
 	firsts, seconds := map[Kind]bool{}, map[Kind]bool{}
 	for i := range all {

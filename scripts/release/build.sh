@@ -69,7 +69,8 @@ notices() {
 # manual FOLDER: copies the README and the manual.
 manual() {
 	mkdir -p "$1"
-	find README.md CHANGELOG.md CONTRIBUTING.md docs examples/workers -type f ! -name '*.go' ! -name '*.pyc' ! -path '*/testdata/*' |
+	find README.md CHANGELOG.md CONTRIBUTING.md docs examples/workers transport/*.md cluster/backup/*.md jepsen/faults.md \
+		-type f ! -name '*.go' ! -name '*.pyc' ! -path '*/testdata/*' |
 		tar -c -T - | tar -x --no-same-owner -C "$1"
 	chmod -R u=rwX,go=rX "$1"
 }

@@ -22,11 +22,11 @@ import (
 
 var firstClientNode = flag.String("node", "", "address of a node for TestFirstClient; without it the test starts one")
 
-// TestFirstClient sends the frames of the first client in docs/internals/protocol.md and compares
+// TestFirstClient sends the frames of the first client in transport/protocol.md and compares
 // the node's answers.
 func TestFirstClient(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/internals/protocol.md")
+	page, err := os.ReadFile("../../../../transport/protocol.md")
 	require.NoError(t, err)
 	_, script, found := strings.Cut(string(page), "```client\n")
 	require.True(t, found)
