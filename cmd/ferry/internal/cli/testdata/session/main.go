@@ -5,7 +5,7 @@
 // Purge a missing queue three times first, so that its log is longer than a new one. Run the
 // command in a checkout of the released build, without the files for later builds:
 //
-//	go run ./cmd/ferry/internal/cli/testdata/released/session ferry://127.0.0.1:7700 > session.txt
+//	go run ./cmd/ferry/internal/cli/testdata/session ferry://127.0.0.1:7700 > session.txt
 package main
 
 import (
