@@ -43,6 +43,7 @@ module() (cd "$1" && go mod tidy -diff && lint -tags long ./...)
 require "git, and a clone that this user owns" git ls-files
 part gofmt formatted
 part levels placed
+part tidy go mod tidy -diff
 part workflows workflows
 part staticcheck install_staticcheck
 part packages lint -tags $tags ./...

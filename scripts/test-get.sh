@@ -1,11 +1,12 @@
 #!/bin/sh
 # Checks that another module can go get the client, ferrytest and each adapter of the last commit,
 # without replace. Go reads them from a local clone without tags, into a module cache of its own.
-# test-get.sh [PACKAGE...] checks only those.
+# test-get.sh [PACKAGE...] checks only those. It also checks the size of the download.
 set -eu
 cd "$(dirname "$0")/.."
 root=$PWD
 module=github.com/ferrymq/ferrymq
+max_zip_bytes=8000000
 cache=$(go env GOMODCACHE)
 
 dir=$(mktemp -d)
@@ -38,6 +39,14 @@ compile() {
 		go list -m -f 'replace {{.Path}} => "{{.Dir}}"' "$module" "$module/$1" >>build.mod &&
 		GOMODCACHE=$cache go build -modfile build.mod .
 }
+
+go -C "$dir" mod download "$module@main"
+bytes=$(wc -c "$GOMODCACHE/cache/download/$module/@v/"*.zip | awk '{ print $1 }')
+echo "test-get: the module's zip has $bytes bytes"
+if ! [ "$bytes" -lt $max_zip_bytes ]; then
+	echo "test-get: FAILED: the limit is $max_zip_bytes bytes. A go.mod in a folder of test data leaves it out."
+	exit 1
+fi
 
 [ $# -gt 0 ] || set -- client ferrytest adapters/*/
 for package; do

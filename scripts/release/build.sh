@@ -33,6 +33,10 @@ esac
 need dpkg command -v dpkg-deb
 need tar sh -c 'tar --version | grep GNU'
 need zip command -v zip
+# With GOTOOLCHAIN=local, Go ignores the toolchain line, and a release could lack Go's security fixes.
+toolchain=$(sed -n 's/^toolchain //p' go.mod)
+printf '%s\n' "$toolchain" "$(go env GOVERSION)" | sort -CV ||
+	fail "a release needs $toolchain or later, not $(go env GOVERSION): set GOTOOLCHAIN=auto"
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)} ||
 	fail "outside of a Git clone, set SOURCE_DATE_EPOCH to the time that the files get, in seconds since 1970"
 export SOURCE_DATE_EPOCH
