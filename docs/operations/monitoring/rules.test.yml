@@ -67,7 +67,8 @@ tests:
     alert_rule_test:
       - eval_time: 2m
         alertname: FerryReplicaPaused
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n3, group: "1"}, exp_annotations: {summary: "n3 has no disk space for its replica of group 1"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n3, group: "1"}, exp_annotations: {summary: "n3 has no disk space for its replica of group 1",
+            description: &FerryReplicaPaused "A follower's disk is full. New messages have one copy less. Let consumers drain the queues, or add disk space. See docs/operations/storage.md#a-full-disk"}}]
       - {eval_time: 4m, alertname: FerryReplicaPaused, exp_alerts: []}
 
   - name: one of three nodes fails, then another
@@ -87,14 +88,17 @@ tests:
       - {eval_time: 1m, alertname: FerryNodeDown, exp_alerts: []}
       - eval_time: 4m
         alertname: FerryNodeDown
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n3}, exp_annotations: {summary: "n3 does not answer"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n3}, exp_annotations: {summary: "n3 does not answer",
+            description: &FerryNodeDown "If a process has ended, its log and exit code say why. Start it again with its data directory. If it runs, check the token of Prometheus and the network. See docs/operations/monitoring.md#a-node-does-not-answer"}}]
       - eval_time: 4m
         alertname: FerryNoFailureTolerated
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry stops if one more node fails"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry stops if one more node fails",
+            description: &FerryNoFailureTolerated "One more failed node would stop a shard. Bring the missing node back, or replace it. See docs/operations/clustering.md#replace-move-and-remove-nodes"}}]
       - {eval_time: 4m, alertname: FerryNoLeader, exp_alerts: []}
       - eval_time: 8m
         alertname: FerryNoLeader
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main",
+            description: &FerryNoLeader "Start the missing nodes, or fix the network. If their data is gone, see docs/operations/recovery.md"}}]
 
   - name: nodes have only some shards, and all nodes of one fail, then those of main
     interval: 15s
@@ -113,14 +117,17 @@ tests:
     alert_rule_test:
       - eval_time: 4m30s
         alertname: FerryNoFailureTolerated
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1"}, exp_annotations: {summary: "the shard with group 1 of ferry stops if one more node fails"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1"}, exp_annotations: {summary: "the shard with group 1 of ferry stops if one more node fails",
+            description: *FerryNoFailureTolerated}}]
       - eval_time: 8m
         alertname: FerryShardNoLeader
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1", shard: billing}, exp_annotations: {summary: "shard billing of ferry has no leader: its queues take and deliver nothing"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1", shard: billing}, exp_annotations: {summary: "shard billing of ferry has no leader: its queues take and deliver nothing",
+            description: &FerryShardNoLeader "Start the nodes that `ferry cluster status` names, or fix the network. A memory shard returns by itself when its nodes run. If their data is gone, see docs/operations/recovery.md#recover-a-shard"}}]
       - {eval_time: 8m, alertname: FerryNoLeader, exp_alerts: []}
       - eval_time: 12m
         alertname: FerryNoLeader
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main",
+            description: *FerryNoLeader}}]
 
   - name: all nodes fail, and return after more than a day
     interval: 1m
@@ -133,12 +140,14 @@ tests:
       - {eval_time: 10m, alertname: FerryClusterDown, exp_alerts: []}
       - eval_time: 13m
         alertname: FerryClusterDown
-        exp_alerts: &down [{exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers"}}]
+        exp_alerts: &down [{exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers",
+            description: &FerryClusterDown "If a process has ended, its log and exit code say why. Start it again with its data directory. If it runs, check the token of Prometheus and the network. See docs/operations/monitoring.md#a-node-does-not-answer"}}]
       - {eval_time: 1485m, alertname: FerryClusterDown, exp_alerts: *down}
       - {eval_time: 1495m, alertname: FerryClusterDown, exp_alerts: []}
       - eval_time: 1495m
         alertname: FerryNodeDown
-        exp_alerts: [{exp_labels: {severity: warning, job: shop, instance: n2}, exp_annotations: {summary: "n2 does not answer"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: shop, instance: n2}, exp_annotations: {summary: "n2 does not answer",
+            description: *FerryNodeDown}}]
 
   - name: all nodes stop being targets, or never answer
     interval: 1m
@@ -150,8 +159,10 @@ tests:
       - eval_time: 90m
         alertname: FerryClusterDown
         exp_alerts:
-          - {exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers"}}
-          - {exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "no node of ferry answers"}}
+          - {exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers",
+              description: *FerryClusterDown}}
+          - {exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "no node of ferry answers",
+              description: *FerryClusterDown}}
 
   - name: messages expire, are dropped, and are held for hours
     interval: 15s
@@ -162,13 +173,16 @@ tests:
     alert_rule_test:
       - eval_time: 6m
         alertname: FerryMessagesExpire
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: codes}, exp_annotations: {summary: "messages of codes expire before they are handled"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: codes}, exp_annotations: {summary: "messages of codes expire before they are handled",
+            description: &FerryMessagesExpire "Messages or requests reached their TTL. They are lost, unless the queue dead-letters them. Add consumers, or give new messages more time."}}]
       - eval_time: 6m
         alertname: FerryMessagesDropped
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: ticks}, exp_annotations: {summary: "ticks is full and drops messages"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: ticks}, exp_annotations: {summary: "ticks is full and drops messages",
+            description: &FerryMessagesDropped "The queue is full, and drops messages. Add consumers, or raise the limit with `ferry queue update`. `ferry queue show QUEUE` says whether dropped messages become dead letters."}}]
       - eval_time: 6m
         alertname: FerryMessageHeldLong
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has held a message for 2h 0m 0s"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has held a message for 2h 0m 0s",
+            description: &FerryMessageHeldLong "A consumer has left a message unacked for more than an hour. A Celery task counts from its ETA. `ferry consumer list QUEUE` names the consumer. If it hangs, restart it, and its messages are delivered again."}}]
       - {eval_time: 20m, alertname: FerryMessagesExpire, exp_alerts: []}
 
   - name: a follower reports that its leader commits nothing
@@ -179,7 +193,8 @@ tests:
     alert_rule_test:
       - eval_time: 1m
         alertname: FerryNotCommitting
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry commits nothing in group 0: check the MTU, or stop the leader if all other nodes run"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry commits nothing in group 0: check the MTU, or stop the leader if all other nodes run",
+            description: &FerryNotCommitting "A leader has committed nothing for 30 s, although entries wait. Look for a wrong MTU, unless `ferry cluster status` names another cause. See docs/operations/clustering.md#a-wrong-mtu"}}]
       - {eval_time: 2m, alertname: FerryNotCommitting, exp_alerts: []}
 
   - name: a leader refuses publishes, has a slow disk and a wrong clock
@@ -193,13 +208,16 @@ tests:
     alert_rule_test:
       - eval_time: 2m
         alertname: FerryPublishesRefused
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", alarm: disk}, exp_annotations: {summary: "ferry refuses publishes, alarm: disk"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", alarm: disk}, exp_annotations: {summary: "ferry refuses publishes, alarm: disk",
+            description: &FerryPublishesRefused "The leader has an alarm. Add memory or disk space. `ferry queue purge` helps too, but deletes messages permanently. See docs/operations/monitoring.md#alarms"}}]
       - eval_time: 6m
         alertname: FerryNodeImpaired
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, warning: slow_disk}, exp_annotations: {summary: "n1 should not lead, warning: slow_disk"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, warning: slow_disk}, exp_annotations: {summary: "n1 should not lead, warning: slow_disk",
+            description: &FerryNodeImpaired "The node has a slow disk, or few open files left. Check the disk, or raise `ulimit -n`. See docs/reference/server.md#warnings"}}]
       - eval_time: 2m
         alertname: FerryWrongClock
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, group: "0"}, exp_annotations: {summary: "n1 has a clock that is wrong by 1m 30s"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, group: "0"}, exp_annotations: {summary: "n1 has a clock that is wrong by 1m 30s",
+            description: &FerryWrongClock "The leader's clock is more than 2 s off the others. Fixed delivery times are early or late. Fix time synchronization (NTP) on that node."}}]
 
   - name: all commits of n1 are slow, a few of n2, and n3 no longer leads
     interval: 15s
@@ -217,7 +235,8 @@ tests:
       - {eval_time: 9m, alertname: FerrySlowCommits, exp_alerts: []}
       - eval_time: 12m
         alertname: FerrySlowCommits
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1}, exp_annotations: {summary: "a commit at n1 takes 48ms, which delays confirms and deliveries"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1}, exp_annotations: {summary: "a commit at n1 takes 48ms, which delays confirms and deliveries",
+            description: &FerrySlowCommits "The median commit of a leader has taken over 40 ms for 10 minutes. Compare `ferry_cluster_log_write_seconds` of the nodes. If the disks are fast, check the CPU and the network."}}]
 
   - name: disk and memory fill up
     interval: 1m
@@ -233,10 +252,12 @@ tests:
     alert_rule_test:
       - eval_time: 2h
         alertname: FerryDiskFullSoon
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 reaches --disk-low within 4 hours"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 reaches --disk-low within 4 hours",
+            description: &FerryDiskFullSoon "At the rate of the last hour, the disk alarm comes within 4 hours. Find the growing queue in the dashboard. Add consumers or disk space."}}]
       - eval_time: 1h
         alertname: FerryMemoryFullSoon
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 refuses publishes within 4 hours, because of --memory-limit"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 refuses publishes within 4 hours, because of --memory-limit",
+            description: &FerryMemoryFullSoon "The memory alarm is near. Find the growing queue. Add consumers, or raise `--memory-limit` on all nodes."}}]
 
   - name: a replica differs once; the alert ends after an hour
     interval: 1m
@@ -247,11 +268,13 @@ tests:
       - {eval_time: 9m, alertname: FerryFilesDamaged, exp_alerts: []}
       - eval_time: 20m
         alertname: FerryFilesDamaged
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", instance: n1}, exp_annotations: {summary: "n1 has damaged messages that it cannot get from another node"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", instance: n1}, exp_annotations: {summary: "n1 has damaged messages that it cannot get from another node",
+            description: &FerryFilesDamaged "A corrupt file could not be repaired for 5 minutes. Start the nodes that are down, and check the disk. See docs/operations/recovery.md#damage"}}]
       - {eval_time: 9m, alertname: FerryReplicasDiffer, exp_alerts: []}
       - eval_time: 15m
         alertname: FerryReplicasDiffer
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", node: n3}, exp_annotations: {summary: "n3 has other data than the leader"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", node: n3}, exp_annotations: {summary: "n3 has other data than the leader",
+            description: &FerryReplicasDiffer "The cause is a bug or faulty memory. If only one node differs, it rebuilds itself. If all followers differ, the leader is damaged. If the alert continues, see docs/operations/monitoring.md#replicas-differ"}}]
       - {eval_time: 100m, alertname: FerryReplicasDiffer, exp_alerts: []}
 
   - name: trouble in queues, which goes on after a change of leader
@@ -280,22 +303,28 @@ tests:
     alert_rule_test:
       - eval_time: 6m
         alertname: FerryNoConsumer
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "mail has 7 messages and no consumer"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "mail has 7 messages and no consumer",
+            description: &FerryNoConsumer "Messages have been ready for 5 minutes, and no client consumes or polls. Start the workers. `ferry message browse QUEUE` shows the messages, and leaves them there."}}]
       - eval_time: 6m
         alertname: FerryOldMessages
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "the oldest message of mail has waited for 11m 0s"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "the oldest message of mail has waited for 11m 0s",
+            description: &FerryOldMessages "Consumers lag: a message has been due for more than 10 minutes. Add consumers. `ferry design` calculates how many you need."}}]
       - eval_time: 6m
         alertname: FerryDeadLetters
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail.dlq}, exp_annotations: {summary: "3 dead letters in mail.dlq"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail.dlq}, exp_annotations: {summary: "3 dead letters in mail.dlq",
+            description: &FerryDeadLetters "Messages failed too often, were rejected or expired. `ferry dlq list` shows the errors. Fix the cause, and redrive them. See docs/guides/dead-letters.md"}}]
       - eval_time: 6m
         alertname: FerryBreakerOpen
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing",
+            description: &FerryBreakerOpen "The circuit breaker of a queue is open or half open, and messages are ready or were tried in the last ten minutes. `ferry explain QUEUE` has the last error. Fix what the handlers need. Deliveries resume with the first acked probe, or with `ferry breaker close QUEUE`."}}]
       - eval_time: 6m
         alertname: FerryQueueNearlyFull
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is at 90% of its limit"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is at 90% of its limit",
+            description: &FerryQueueNearlyFull "The queue is at 80 % of a limit, such as `--max-messages` or `x-max-length`. Add consumers, or raise the limit with `ferry queue update`."}}]
       - eval_time: 6m
         alertname: FerrySubscriptionMisses
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic",
+            description: &FerrySubscriptionMisses "A full subscription misses messages of its topic. Add consumers, or raise the limit with `ferry queue update`. With `--required`, the publish is refused instead."}}]
 
   - name: a breaker whose probes fail in a quiet queue, and one that stays half open in an idle queue
     interval: 1m
@@ -309,7 +338,8 @@ tests:
     alert_rule_test:
       - eval_time: 24m
         alertname: FerryBreakerOpen
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing",
+            description: *FerryBreakerOpen}}]
 
   - name: broken workers beside healthy ones, and an outage of all
     interval: 1m
@@ -323,7 +353,9 @@ tests:
         alertname: FerryConsumersFailing
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}
-            exp_annotations: {summary: "3 of the consumers of pay keep failing, and get only probes"}
+            exp_annotations:
+              summary: "3 of the consumers of pay keep failing, and get only probes"
+              description: &FerryConsumersFailing "For six minutes, some consumers of a queue have failed every message and get only probes, while others succeed. `ferry consumer list QUEUE` shows which ones. Repair or stop them."
 
   - name: a requeue loop that lasts through a failover, and a short one
     interval: 1m
@@ -336,7 +368,9 @@ tests:
         alertname: FerryRequeueLoop
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}
-            exp_annotations: {summary: "pay has a requeue loop: `ferry explain` prints the command that ends it"}
+            exp_annotations:
+              summary: "pay has a requeue loop: `ferry explain` prints the command that ends it"
+              description: &FerryRequeueLoop "For 2 minutes, messages have kept returning without backoff. Run the command that `ferry explain QUEUE` prints. For AMQP queues it is usually one `ferry policy set`. See docs/guides/retries.md#requeue-loops"
       - {eval_time: 4m, alertname: FerryRequeueLoop, exp_alerts: []}
 
   - name: a queue that is held through a failover
@@ -349,7 +383,9 @@ tests:
         alertname: FerryQueueHeld
         exp_alerts:
           - exp_labels: {severity: critical, job: ferry, group: "0", queue: reports}
-            exp_annotations: {summary: "reports is too large, so its publishers wait: `ferry explain` prints the remedies"}
+            exp_annotations:
+              summary: "reports is too large, so its publishers wait: `ferry explain` prints the remedies"
+              description: &FerryQueueHeld "The queue is too large for the free disk space or memory, so its publishers wait. Start or add consumers. `ferry explain QUEUE` prints the other remedies. See docs/guides/backpressure.md#held-queues"
       - {eval_time: 3m, alertname: FerryQueueHeld, exp_alerts: []}
 
   - name: limits of ready messages
@@ -364,7 +400,8 @@ tests:
     alert_rule_test:
       - eval_time: 3m
         alertname: FerryQueueNearlyFull
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: jobs}, exp_annotations: {summary: "jobs is at 100% of its limit"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: jobs}, exp_annotations: {summary: "jobs is at 100% of its limit",
+            description: *FerryQueueNearlyFull}}]
 
   - name: a single drop that nobody has asked for, and then another leader
     interval: 1m
@@ -378,7 +415,9 @@ tests:
         alertname: FerryMessagesLost
         exp_alerts: &lost
           - exp_labels: {severity: critical, job: ferry, group: "0", reason: no_route}
-            exp_annotations: {summary: "ferry has dropped confirmed messages that no setting asked it to drop, reason: no_route"}
+            exp_annotations:
+              summary: "ferry has dropped confirmed messages that no setting asked it to drop, reason: no_route"
+              description: &FerryMessagesLost "In the last hour, messages were dropped although no setting asked for it. The console and the leader's log name the queue or exchange. See docs/reference/drops.md"
       - {eval_time: 4m, alertname: FerryMessagesLost, exp_alerts: *lost}
       - {eval_time: 60m, alertname: FerryMessagesLost, exp_alerts: *lost}
       - {eval_time: 62m, alertname: FerryMessagesLost, exp_alerts: []}
@@ -393,7 +432,8 @@ tests:
       - {eval_time: 4m, alertname: FerrySchedulesFail, exp_alerts: []}
       - eval_time: 6m
         alertname: FerrySchedulesFail
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", state: stopped}, exp_annotations: {summary: "schedules that are stopped: 2"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", state: stopped}, exp_annotations: {summary: "schedules that are stopped: 2",
+            description: &FerrySchedulesFail "For 5 minutes, schedules have lacked a permission or met a full queue. `ferry cron list` names them, with the reason. See docs/guides/schedules.md"}}]
 
   - name: a token that expires, and is replaced too late
     interval: 1m
@@ -403,13 +443,16 @@ tests:
     alert_rule_test:
       - alertname: FerryTokenExpires
         eval_time: 0m
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry}, exp_annotations: {summary: "a user's token expires within 30 days"}}]
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry}, exp_annotations: {summary: "a user's token expires within 30 days",
+            description: &FerryTokenExpires "A token expires soon. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"}}]
       - alertname: FerryTokenExpires
         eval_time: 1m
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token expires within 7 days"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token expires within 7 days",
+            description: *FerryTokenExpires}}]
       - alertname: FerryTokenExpires
         eval_time: 2m
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token has expired"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token has expired",
+            description: *FerryTokenExpires}}]
       - alertname: FerryTokenExpires
         eval_time: 3m
         exp_alerts: []
@@ -428,19 +471,27 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, instance: n1}
-            exp_annotations: {summary: every client that reaches n1 is an administrator}
+            exp_annotations:
+              summary: every client that reaches n1 is an administrator
+              description: &FerryNodeOpen "Anyone can connect as an administrator, or as a node. Secure the cluster, or accept it with `--without-auth`. See docs/operations/tls.md#secure-a-running-cluster"
       - alertname: FerryCertificateExpires
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, instance: n1}
-            exp_annotations: {summary: the certificate of n1 expires within 30 days}
+            exp_annotations:
+              summary: the certificate of n1 expires within 30 days
+              description: &FerryCertificateExpires "The node's certificate or CA expires soon. Renew it, or nothing will be able to connect. See docs/operations/tls.md#renew-certificates"
           - exp_labels: {severity: critical, job: ferry, instance: n2}
-            exp_annotations: {summary: the certificate of n2 expires within 7 days}
+            exp_annotations:
+              summary: the certificate of n2 expires within 7 days
+              description: *FerryCertificateExpires
       - alertname: FerryReloadFailed
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: ferry, instance: n2}
-            exp_annotations: {summary: n2 cannot use its changed certificates or keys}
+            exp_annotations:
+              summary: n2 cannot use its changed certificates or keys
+              description: &FerryReloadFailed "A changed certificate or key is invalid. The node would not start again. Correct the file that `ferry cluster status` names."
 
   - name: limits and warnings of a node
     interval: 1m
@@ -459,23 +510,28 @@ tests:
       - eval_time: 6m
         alertname: FerryLimitNear
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, instance: n1, limit: connection_memory}, exp_annotations: {summary: "n1 is at 90% of the limit connection_memory, at which it refuses clients"}}
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, limit: connection_memory}, exp_annotations: {summary: "n1 is at 90% of the limit connection_memory, at which it refuses clients",
+              description: &FerryLimitNear "`ferry cluster status` shows the figures and the remedy. The node's log names who uses the limit. See docs/operations/monitoring.md#limits-that-refuse-clients"}}
       - eval_time: 6m
         alertname: FerryPublishersDisplaced
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, instance: n1}, exp_annotations: {summary: "n1 closes blocked AMQP publishers, which lose their unconfirmed messages"}}
+          - {exp_labels: {job: ferry, severity: warning, instance: n1}, exp_annotations: {summary: "n1 closes blocked AMQP publishers, which lose their unconfirmed messages",
+              description: &FerryPublishersDisplaced "The node closed blocked AMQP publishers in the last 10 minutes. Their unconfirmed messages are lost. End the alarm, or raise the rate limit. Use publisher confirms. See docs/reference/server.md#blocked-publishers"}}
       - eval_time: 6m
         alertname: FerryClientsClosed
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, instance: n1, pool: deliveries}, exp_annotations: {summary: "n1 closes connections for lack of memory, pool: deliveries"}}
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, pool: deliveries}, exp_annotations: {summary: "n1 closes connections for lack of memory, pool: deliveries",
+              description: &FerryClientsClosed "The node closed slow clients in the last 10 minutes. The log names them. Lower their prefetch, or raise `--memory-limit`. See docs/operations/storage.md#slow-consumers"}}
       - eval_time: 6m
         alertname: FerryOutdatedMajority
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: critical, instance: n1}, exp_annotations: {summary: "n1 lacks confirmed messages, and a node that has them has stopped"}}
+          - {exp_labels: {job: ferry, severity: critical, instance: n1}, exp_annotations: {summary: "n1 lacks confirmed messages, and a node that has them has stopped",
+              description: &FerryOutdatedMajority "Most nodes were started with old copies of their data. Stop those nodes at once, and keep all data directories. See docs/operations/recovery.md#outdated-directories"}}
       - eval_time: 6m
         alertname: FerryNodeWarning
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, instance: n1, kind: shard_recovered}, exp_annotations: {summary: "n1 has the warning shard_recovered"}}
+          - {exp_labels: {job: ferry, severity: warning, instance: n1, kind: shard_recovered}, exp_annotations: {summary: "n1 has the warning shard_recovered",
+              description: &FerryNodeWarning "`ferry cluster status` has the remedy. See docs/reference/server.md#warnings"}}
 
   - name: forwarded dead letters, alone and beside other messages
     interval: 1m
@@ -492,16 +548,20 @@ tests:
       - eval_time: 6m
         alertname: FerryDeadLetters
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: failed}, exp_annotations: {summary: "3 dead letters in failed"}}
-          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "3 dead letters in mixed"}}
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: failed}, exp_annotations: {summary: "3 dead letters in failed",
+              description: *FerryDeadLetters}}
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "3 dead letters in mixed",
+              description: *FerryDeadLetters}}
       - eval_time: 6m
         alertname: FerryNoConsumer
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "mixed has 5 messages and no consumer"}}
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "mixed has 5 messages and no consumer",
+              description: *FerryNoConsumer}}
       - eval_time: 6m
         alertname: FerryOldMessages
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "the oldest message of mixed has waited for 11m 0s"}}
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "the oldest message of mixed has waited for 11m 0s",
+              description: *FerryOldMessages}}
 
   - name: the newest backup counts, also after its node is gone
     interval: 1h
@@ -513,4 +573,5 @@ tests:
       - eval_time: 3h
         alertname: FerryBackupOld
         exp_alerts:
-          - {exp_labels: {job: ferry, severity: warning}, exp_annotations: {summary: "the last backup of ferry is 1d 3h 0m 0s old"}}
+          - {exp_labels: {job: ferry, severity: warning}, exp_annotations: {summary: "the last backup of ferry is 1d 3h 0m 0s old",
+              description: &FerryBackupOld "The cluster has had a backup, but none for 26 hours. Find out why the job fails, and make a backup. See docs/operations/backup.md#watch-the-age-of-your-backups"}}
