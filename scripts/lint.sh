@@ -31,7 +31,9 @@ placed() {
 			"$(files '*_test.go' | xargs grep -l '^//go:build .*tools' | grep -vE "^($harness)/")"
 }
 
-install_staticcheck() { staticcheck=$(go tool -n staticcheck); }
+# go tool would ignore the Makefile's flags, and so compile the standard library again.
+staticcheck=$PWD/build/staticcheck
+install_staticcheck() { go build -ldflags=-w -o "$staticcheck" honnef.co/go/tools/cmd/staticcheck; }
 
 # Without its helpers, which not every machine has.
 workflows() { go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 -shellcheck= -pyflakes= .github/workflows/*.yml; }
@@ -51,8 +53,7 @@ part packages lint -tags $tags ./...
 part long lint -tags $tags,long $(files '*.go' ':!scripts/doors' | xargs grep -l '^//go:build .*long' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 part invariants lint -tags invariants,long ./fsm ./fsm/modeltest
 part slim lint -tags slim ./cmd/ferry/internal/cli
-for folder in adapters/*/ scripts/doors scripts/release; do
+for folder in adapters/*/ scripts/doors scripts/peers scripts/release; do
 	part "${folder%/}" module "$folder"
 done
-part scripts/peers go vet -C scripts/peers ./...
 finish
