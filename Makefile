@@ -34,7 +34,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-oslo test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart fuzz clean
+.PHONY: help run build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-oslo test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -79,7 +79,7 @@ help: ## list the targets
 test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
 	.ci/run
 
-test-race: ## the same and the long ones, with the race detector (C compiler)
+test-race: ## the tests of make test and the long ones, with the race detector (C compiler)
 	scripts/test.sh test-race
 
 test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)
@@ -114,8 +114,21 @@ container-test: image ## the image in place of RabbitMQ and ElasticMQ, with thei
 	FERRY_IMAGE='$(IMAGE)' scripts/container/test.sh
 	FERRY_IMAGE='$(IMAGE)' scripts/container/grow.sh
 
-test-chart: image ## lint and render the Helm chart, check all files for Kubernetes, and run the chart's containers in Docker
+test-chart: image build/helm ## lint and render the Helm chart, check all files for Kubernetes, and run the chart's containers in Docker
 	FERRY_IMAGE='$(IMAGE)' scripts/test-chart.sh
+
+build/helm: # go tool would ignore the flags above, and so compile the standard library again
+	go build -C scripts/helm -ldflags '-s -w' -o '$(abspath $@)' helm.sh/helm/v4/cmd/helm
+
+precompile: $(OLD) $(FIRST) # fills the build cache for test-tools, test-console and test-doors
+	GOOS=wasip1 GOARCH=wasm go list -export -test ./jepsen/sim >/dev/null
+	CGO_ENABLED=1 go list -export -test -race -tags tools,console ./jepsen/... ./console >/dev/null
+	for adapter in adapters/*/; do CGO_ENABLED=1 go list -C $$adapter -export -test -race ./... >/dev/null || exit; done
+
+vulncheck: ## look for known vulnerabilities in the program, the packages and the adapters (nightly; asks vuln.go.dev)
+	status=0; for module in . adapters/*/; do \
+		go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -C $$module ./... || status=1; \
+	done; exit $$status
 
 ##@ Faults and long tests
 

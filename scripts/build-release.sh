@@ -10,4 +10,6 @@ trap 'rm -rf "$source"' EXIT
 scripts/export-release.sh "$commit" "$source"
 mkdir -p "$(dirname "$program")"
 cd "$source"
-go build -o "$program" ./cmd/ferry
+# Another make may look for the program at any time, so it must appear whole.
+go build -o "$program.$$" ./cmd/ferry
+mv "$program.$$" "$program"
