@@ -224,7 +224,8 @@ func (n *Needs) Fields() []Field {
 		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
 		{"nodes", "nodes of the cluster, or of the queue's shard", count(&n.Nodes)},
 		{"memory", "memory of each node", size(&n.Memory)},
-		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; the default holds for " + publishedDisk, number(&n.Throughput)},
+		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; the default holds for " + publishedDisk +
+			", and is several times too much for AMQP in three zones", number(&n.Throughput)},
 	}
 	return append(all, n.Answers.Fields()...)
 }

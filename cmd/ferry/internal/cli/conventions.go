@@ -13,7 +13,7 @@ import (
 )
 
 // applyConventions gives a command and all below it what every command has: checks of its arguments,
-// ls for list, units in its flags, --vhost, and the completion of names.
+// ls for list, units in its flags, --vhost, advice on missing names, and the completion of names.
 func applyConventions(a *app, c *cobra.Command) {
 	if c.Args == nil {
 		c.Args = checkArguments(c.Use)
@@ -23,6 +23,7 @@ func applyConventions(a *app, c *cobra.Command) {
 	}
 	c.Flags().VisitAll(acceptUnits)
 	a.acceptVhost(c)
+	a.explainMissing(c)
 	completeNames(a, c)
 	for _, sub := range c.Commands() {
 		applyConventions(a, sub)

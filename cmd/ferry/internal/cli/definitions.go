@@ -19,10 +19,10 @@ import (
 func exportCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export",
-		Short: "Print the queues, topics, exchanges, shards and schedules as YAML",
-		Long: "Print the definitions of the cluster as YAML for `ferry apply`: shards, queues, topics,\n" +
-			"subscriptions, exchanges, bindings and schedules. Defaults are left out, and so are messages,\n" +
-			"users, temporary queues and what is paused or not.",
+		Short: "Print all definitions as YAML",
+		Long: "Print all definitions of the cluster as YAML for `ferry apply`: shards, vhosts, policies, queues,\n" +
+			"topics, subscriptions, exchanges, bindings and schedules. Defaults are left out, and so are\n" +
+			"messages, users, temporary queues and what is paused or not.",
 		Example: "  ferry export > ferry.yaml\n  ferry export --prefix billing. > billing.yaml",
 	}
 	prefix := c.Flags().String("prefix", "", "only the names that begin with this; the file keeps it, so that --prune deletes no others")

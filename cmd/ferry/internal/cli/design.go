@@ -88,8 +88,8 @@ func (a *app) design() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if len(a.vhostNames) > 0 {
-			s.AMQPName = a.vhostNames[0].text
+		if a.vhost != "" && len(a.names) > 0 {
+			s.AMQPName = a.names[0].text
 		}
 		return a.runDesign(cmd.Context(), s, o, flags)
 	}
@@ -211,6 +211,10 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	}
 	if err := table(a.Out, []string{"NEED", "USE"}, rows); err != nil {
 		return err
+	}
+	if !flags.Changed("throughput") {
+		fmt.Fprintf(a.Out, "\nThis assumes that a shard handles %s messages a second, which needs the Go client and a fast local disk.\n"+
+			"That is several times too much for AMQP in three zones. Measure your cluster, and set --throughput.\n", design.Number(s.Needs.Throughput))
 	}
 	for _, w := range f.Warnings {
 		fmt.Fprintf(a.Out, "\n%s %s.\n", a.color("33")("Warning:"), w.Text)

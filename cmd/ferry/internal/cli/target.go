@@ -92,10 +92,12 @@ func (t *target) explain(err error) error {
 // not print their values: a user may have put a secret there.
 func (t *target) withAdvice(err error) error {
 	refused := errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrHandshake)
+	notReady := errors.Is(err, client.ErrNoLeader) || errors.Is(err, client.ErrLimit) || errors.Is(err, client.ErrBusy) ||
+		errors.Is(err, client.ErrShuttingDown)
 	switch {
-	case (errors.Is(err, client.ErrNoLeader) || errors.Is(err, client.ErrLimit)) && !refused: // a node has answered, and the cluster is the cause
+	case notReady && !refused: // a node has answered, and the cluster is the cause
 		return err
-	case errors.Is(err, client.ErrCredentials) && !t.hasValidCredentials():
+	case errors.Is(err, client.ErrDenied), errors.Is(err, client.ErrCredentials) && !t.hasValidCredentials():
 		return fmt.Errorf("%w%s", err, t.credentialsAdvice())
 	case errors.Is(err, client.ErrTimeout) && !refused && t.urlFrom != fromCredentials:
 		return fmt.Errorf("%w%s", err, t.urlAdvice()) // no node has judged the credentials

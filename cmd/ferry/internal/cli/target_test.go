@@ -22,6 +22,8 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 	nobody, open, closed, leaderless := "ferry://"+addr, newFakeNode(t), newFakeNode(t), newFakeNode(t)
 	leaderless.change(func() { leaderless.refuses = api.CodeNoLeader })
 	closed.change(func() { closed.refuses = api.CodeDenied })
+	busy := newFakeNode(t) // like a node that lacks the keys of an issuer
+	busy.change(func() { busy.refuses = api.CodeBusy })
 
 	dir := t.TempDir()
 	missing, forTLS := filepath.Join(dir, "missing"), filepath.Join(dir, "secure", "admin.cred")
@@ -45,6 +47,8 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 		"file for TLS, and URL":  {env{credentials: forTLS, url: open.url}, nil, ExitUsage, []string{credentials, url}},
 		"address of the file":    {env{credentials: forTLS}, nil, ExitUnavailable, []string{credentials}},
 		"refused token":          {env{credentials: withToken}, nil, ExitRefused, []string{credentials}},
+		"refused login":          {env{url: closed.url}, nil, ExitRefused, nil},
+		"busy node":              {env{url: busy.url}, nil, ExitUnavailable, nil},
 		"invalid URL":            {env{url: "localhost"}, nil, ExitUsage, []string{url}},
 		"node without a leader":  {env{url: leaderless.url + "," + addr}, nil, ExitUnavailable, nil},
 		"no node":                {env{url: nobody}, nil, ExitUnavailable, []string{url}},
@@ -56,7 +60,7 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 			t.Run(name+"/"+command, func(t *testing.T) {
 				t.Parallel()
 				timeout := patience
-				if strings.HasPrefix(c.env[url], leaderless.url) {
+				if strings.HasPrefix(c.env[url], leaderless.url) || c.env[url] == busy.url {
 					if testing.Short() {
 						t.Skip("depends on real time")
 					}

@@ -90,7 +90,7 @@ func ofUser(name string, change func(*access.User) error) func(*access.Document)
 		if u := d.User(name); u != nil {
 			return change(u)
 		}
-		return fmt.Errorf("user %s: %w", name, errNotFound)
+		return fmt.Errorf("user %s: %w; `ferry user list` shows the users", name, errNotFound)
 	}
 }
 
@@ -143,7 +143,7 @@ func (a *app) userRemove() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.changeUser(cmd.Context(), args[0], "removed", func(d *access.Document) error {
 			if !d.Remove(args[0]) {
-				return fmt.Errorf("user %s: %w", args[0], errNotFound)
+				return fmt.Errorf("user %s: %w; `ferry user list` shows the users", args[0], errNotFound)
 			}
 			return nil
 		})

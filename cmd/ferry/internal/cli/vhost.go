@@ -36,18 +36,16 @@ func (a *app) acceptVhost(c *cobra.Command) {
 		return
 	}
 	given := f.String("vhost", "", "queues and exchanges are named as in this AMQP virtual host, such as /")
-	check, run := c.Args, c.RunE
-	var named []typedName
+	check := c.Args
 	c.Args = func(c *cobra.Command, args []string) (err error) {
-		named = typedNames(c, words, args)
+		a.names = typedNames(c, words, args)
 		if !f.Changed("vhost") {
 			return check(c, args)
 		}
 		if a.vhost, err = vhost.Parse(*given); err != nil {
 			return quoted("vhost", *given, err.Error())
 		}
-		a.vhostNames = named
-		for _, n := range named {
+		for _, n := range a.names {
 			native := a.vhost.Map(n.text)
 			if n.word == "NAME" && vhost.IsHashed(native) {
 				a.nameLabels = map[string]string{vhost.NameLabel: vhost.Clean(n.text)}
@@ -57,15 +55,6 @@ func (a *app) acceptVhost(c *cobra.Command) {
 			}
 		}
 		return check(c, args)
-	}
-	c.RunE = func(c *cobra.Command, args []string) error {
-		err := run(c, args)
-		// A user with rights in only one vhost is refused before the name is looked up.
-		e, _ := errors.AsType[*client.Error](err)
-		if denied := e != nil && e.Code == api.CodeDenied && e.Op != "dial"; named != nil && (denied || exitCode(err) == ExitNotFound) {
-			return fmt.Errorf("%w%s", err, a.vhostAdvice(c, named))
-		}
-		return err
 	}
 }
 
@@ -90,8 +79,11 @@ func typedNames(c *cobra.Command, words, args []string) (all []typedName) {
 	return all
 }
 
-// kind returns "queue" or "exchange".
+// kind returns "queue", "topic" or "exchange".
 func (n typedName) kind(c *cobra.Command) string {
+	if n.word == "TOPIC" {
+		return "topic"
+	}
 	toExchange, _ := c.Flags().GetBool("to-exchange") // false without such a flag
 	if slices.Contains([]string{"EXCHANGE", "alternate", "dead-letter-exchange"}, n.word) || toExchange || (n.word == "NAME" && c.Parent().Name() == "exchange") {
 		return "exchange"
@@ -102,10 +94,10 @@ func (n typedName) kind(c *cobra.Command) string {
 // findDeadLetterQueue makes an argument such as jobs.dlq mean the dead-letter queue of jobs, unless the vhost has an
 // AMQP queue of that name. Such a queue has another native name, so only the cluster can tell.
 func (a *app) findDeadLetterQueue(c *cobra.Command) error {
-	if c.Name() == "create" {
+	if a.vhost == "" || c.Name() == "create" {
 		return nil
 	}
-	for _, n := range a.vhostNames {
+	for _, n := range a.names {
 		owner, isDLQ := strings.CutSuffix(n.text, api.DeadLetterSuffix)
 		if !isDLQ || owner == "" || n.kind(c) != "queue" || (n.word != "QUEUE" && n.word != "NAME") {
 			continue
@@ -130,15 +122,8 @@ const vhostsSaid = 5 // in one error
 
 // vhostAdvice returns in which vhosts a missing name exists, and the command for the first of them. It returns ""
 // if it cannot find out.
-func (a *app) vhostAdvice(c *cobra.Command, named []typedName) string {
-	ctx, cancel := context.WithTimeout(c.Context(), a.flags.timeout)
-	defer cancel()
-	conn, err := a.connect(ctx, silently)
-	if err != nil {
-		return ""
-	}
-	defer conn.Close() // it has only read
-	for _, n := range named {
+func (a *app) vhostAdvice(ctx context.Context, conn *client.Conn, c *cobra.Command) string {
+	for _, n := range a.names {
 		found := a.otherVhosts(ctx, conn, n.kind(c), n.text)
 		if len(found) == 0 {
 			continue
