@@ -43,7 +43,7 @@
 //
 // Beside it:
 //
-//   - queries (query.go, lists.go, explain.go, connections.go) asks the shards and nodes that a query
+//   - queries (query*.go, lists.go, explain*.go, connections.go) asks the shards and nodes that a query
 //     needs. read.go, browse.go, trace.go and sessions.go read a replica's state, and package internal/trace has
 //     the history of messages. routes.go tells clients of the layout. control.go performs controls, and
 //     peerrequests.go lists what other nodes may ask.

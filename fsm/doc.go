@@ -64,7 +64,7 @@
 //	state.go                                   the state, and copies for snapshots
 //	apply.go, budget.go                        the order of work in every entry, and its limits
 //	operation.go                               operation numbers and stored results
-//	publish.go, settle.go, plan.go             the operations of clients; a commit is all or nothing
+//	publish*.go, settle.go, plan.go            the operations of clients; a commit is all or nothing
 //	chain.go                                   publishes that keep their order after a refusal
 //	queue.go, settings.go, operator.go         the operations of operators
 //	change.go, edit.go                         changes of an existing queue; of a stored message
