@@ -5,200 +5,110 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// A change of policies can cost messages. This file finds that out beforehand, so that the user can be warned.
+// It computes the update that each queue would get (update.go), runs none, and looks for three kinds of loss:
+//
+//  1. Dead letters that wait for a route stop waiting (stopsKeepingFailed).
+//  2. The new settings delete messages that the queue has now, as they would in any update (package settings).
+//  3. The queue deletes its future dead letters, which it has kept or routed so far (AddDropping).
+//
+// The first two give a sentence for each queue. The third gives one sentence for all queues that are alike.
+
 // Losses describes the messages that a change of policies would delete in a virtual host, or no longer keep.
+// It calls change twice, and stores nothing. With an error, it returns the losses that it has found so far.
 func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*access.Extras)) (losses []string, _ error) {
-	x, err := conn.Extras(ctx)
+	policies, err := conn.Extras(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var set access.Extras
-	change(&set)
-	change(&x)
+	var added access.Extras
+	change(&added)    // only the policies that the change sets
+	change(&policies) // all policies after the change
+
 	var dropping Tally
-	var failed error
-	err = Updates(ctx, conn, &x, &x, &set, v.Prefix(), v.Has, func(u *Update) {
-		if len(u.flags) == 0 || failed != nil {
+	var queueErr error
+	visit := func(u *Update) {
+		// u.flags names the settings that change. It is empty for an exchange, and if only labels change.
+		if len(u.flags) == 0 || queueErr != nil {
 			return
 		}
-		name := vhost.Original(u.Native, u.Queue.Labels)
 		dropping.AddDropping(u, &u.Queue.QueueOptions)
-		_, limited := PolicyOf(u.Queue.Labels).Settings.Get("failure-limit")
-		if !limited && !u.Queue.KeepRejected && slices.Contains(u.flags, "failure-limit") && u.Queue.DeadLetterRoute != nil && policy.ReadLabels(u.Native, u.Queue.Labels).Type == policy.Quorum {
-			if letters, err := conn.Queue(ctx, u.was.DeadLetter); err != nil || letters.Ready > 0 { // in doubt, warn
-				losses = append(losses, fmt.Sprintf("queue %q: its dead letters that wait for a route can be deleted permanently", name))
-			}
+		var texts []string
+		texts, queueErr = u.presentLosses(ctx, conn)
+		for _, text := range texts {
+			losses = append(losses, fmt.Sprintf("queue %q: %s", u.queueName(), text))
 		}
-		if plan, err := settings.Pick(&u.Queue, u.flags...).Plan(ctx, conn, u.was); err == nil {
-			for _, text := range plan.Losses {
-				losses = append(losses, fmt.Sprintf("queue %q: %s", name, text))
-			}
-		} else if !errors.Is(err, client.ErrNotFound) {
-			failed = err
+	}
+	// Updates needs the earlier policies only for exchanges, which have no messages. So the new ones stand in.
+	err = Updates(ctx, conn, &policies, &policies, &added, v.Prefix(), v.Has, visit)
+	return append(losses, dropping.Warnings()...), cmp.Or(err, queueErr)
+}
+
+// queueName returns the name by which AMQP clients know the queue.
+func (u *Update) queueName() string { return vhost.Original(u.Native, u.Queue.Labels) }
+
+// presentLosses describes the messages and dead letters that the queue has now, and can lose by the update.
+func (u *Update) presentLosses(ctx context.Context, conn *client.Conn) (texts []string, _ error) {
+	if u.stopsKeepingFailed() {
+		letters, err := conn.Queue(ctx, u.was.DeadLetter)
+		if err != nil || letters.Ready > 0 { // in doubt, warn
+			texts = append(texts, "its dead letters that wait for a route can be deleted permanently")
 		}
-	})
-	return append(losses, dropping.Warnings()...), cmp.Or(err, failed)
-}
-
-// Tally makes one warning for all queues that a change affects in the same way. The zero value is empty.
-type Tally struct {
-	byText map[string]tallied
-}
-
-type tallied struct {
-	queues  int
-	example string
-}
-
-// add counts a queue. The text continues a sentence about several queues.
-func (t *Tally) add(queue, text string) {
-	if t.byText == nil {
-		t.byText = map[string]tallied{}
 	}
-	had := t.byText[text]
-	t.byText[text] = tallied{had.queues + 1, cmp.Or(had.example, queue)}
+	plan, err := settings.Pick(&u.Queue, u.flags...).Plan(ctx, conn, u.was)
+	switch {
+	case errors.Is(err, client.ErrNotFound): // the queue was deleted meanwhile
+		return texts, nil
+	case err != nil:
+		return texts, err
+	}
+	return append(texts, plan.Losses...), nil
 }
 
-// AddDropping counts the queue of an update if it has kept or routed its dead letters, and deletes them with the
-// options next. These are the update's own, unless a file defines the queue too.
-func (t *Tally) AddDropping(u *Update, next *client.QueueOptions) {
-	drops := func(o *client.QueueOptions) bool {
-		return o.DropDeadLetters && !o.KeepRejected && o.DeadLetterRoute == nil && o.DeadLetterTarget == ""
+// stopsKeepingFailed reports whether the update can end the wait of failed messages for a route.
+//
+// A message that reaches the failure limit goes to the dead-letter exchange. If it has no route there, a quorum
+// queue deletes it, as RabbitMQ does. It waits instead while a policy has the key "failure-limit", or the queue
+// keeps rejected messages. See keepsFailed in package fsm.
+func (u *Update) stopsKeepingFailed() bool {
+	next := &u.Queue
+	limitChanges := slices.Contains(u.flags, "failure-limit")
+	if !limitChanges || next.DeadLetterRoute == nil {
+		return false
 	}
-	if !drops(&u.Queue.QueueOptions) || !drops(next) {
+	_, hasKey := PolicyOf(next.Labels).Settings.Get("failure-limit")
+	isQuorum := policy.ReadLabels(u.Native, next.Labels).Type == policy.Quorum
+	return isQuorum && !hasKey && !next.KeepRejected
+}
+
+// AddDropping counts the queue of an update if it has kept or routed its dead letters so far, and will delete them.
+// final has the options that the queue ends with. These are the update's own, unless a file of definitions
+// changes the queue too.
+func (t *Tally) AddDropping(u *Update, final *client.QueueOptions) {
+	if !dropsLetters(&u.Queue.QueueOptions) || !dropsLetters(final) {
 		return
 	}
-	switch name := vhost.Original(u.Native, u.Queue.Labels); {
-	case u.was.Rules.DeadLetterRoute.Set:
-		t.add(name, "will have no dead-letter exchange, and delete rejected and expired messages")
-	case !u.was.Rules.DropDeadLetters, u.was.Rules.KeepRejected:
+	hasRouted := u.was.Rules.DeadLetterRoute.Set
+	hasKept := !u.was.Rules.DropDeadLetters || u.was.Rules.KeepRejected
+	switch {
+	case hasRouted:
+		t.add(u.queueName(), "will have no dead-letter exchange, and delete rejected and expired messages")
+	case hasKept:
 		key, value := policy.KeepingKey(u.version)
-		t.add(name, fmt.Sprintf("will delete the rejected messages from now on: to go on keeping them, give a policy the key %q:%s", key, value.String()))
+		t.add(u.queueName(), fmt.Sprintf("will delete the rejected messages from now on: to go on keeping them, give a policy the key %q:%s", key, value.String()))
 	}
 }
 
-// AddUnbounded counts a queue if its policy defeats its length limit.
-func (t *Tally) AddUnbounded(native string, q *settings.Queue, labels map[string]string) {
-	if keepsOverflow(native, q, labels) {
-		t.add(vhost.Original(native, labels), policy.OverflowWarning)
-	}
-}
-
-func keepsOverflow(native string, q *settings.Queue, labels map[string]string) bool {
-	return policy.ReadLabels(native, labels).KeepsOverflow(
-		api.QueueSettings{MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: api.Overflow(q.Overflow), DLQMessages: q.DLQMessages, DLQBytes: q.DLQBytes},
-		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules()})
-}
-
-// Warnings returns a sentence for each text.
-func (t *Tally) Warnings() (all []string) {
-	for _, text := range slices.Sorted(maps.Keys(t.byText)) {
-		all = append(all, fmt.Sprintf("%s, such as %q, %s", api.Count(t.byText[text].queues, "queue"), t.byText[text].example, text))
-	}
-	return all
-}
-
-// Unbounded warns of the queues of a virtual host in which a policy defeats the length limit of an argument or policy.
-func Unbounded(ctx context.Context, conn *client.Conn, v vhost.Name) (warnings []string, _ error) {
-	hasBothKeys := func(q *client.QueueInfo) bool {
-		return strings.Contains(q.AMQPDeclaration, policy.DropDead) && strings.Contains(q.AMQPDeclaration, policy.MaxLength)
-	}
-	x, err := conn.Extras(ctx)
-	hasKey := func(p access.Policy) bool {
-		return v.Is(p.Vhost) && strings.Contains(string(p.Definition), policy.DropDead)
-	}
-	if err != nil || !slices.ContainsFunc(x.Policies, hasKey) { // saves a pass over all queues
-		return nil, err
-	}
-	var unbounded Tally
-	err = eachSelected(ctx, conn, v.Prefix(), v.Has, hasBothKeys, func(q *client.QueueInfo, labels map[string]string) error {
-		unbounded.AddUnbounded(q.Name, settings.Of(q), labels)
-		return nil
-	})
-	return unbounded.Warnings(), err
-}
-
-// Overlaps describes the queues in which p would displace another policy, and those that it matches in vain,
-// because another policy wins.
-func Overlaps(ctx context.Context, conn *client.Conn, p access.Policy) (warnings []string, _ error) {
-	before, err := conn.Extras(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return OverlapsIn(ctx, conn, before, p)
-}
-
-// OverlapsIn is like Overlaps, among the policies of before, which it overwrites.
-func OverlapsIn(ctx context.Context, conn *client.Conn, before access.Extras, p access.Policy) (warnings []string, _ error) {
-	v := vhost.Name(p.Vhost)
-	if !slices.ContainsFunc(before.Policies, func(o access.Policy) bool { return v.Is(o.Vhost) && o.Operator == p.Operator && o.Name != p.Name }) {
-		return nil, nil
-	}
-	kind, advice := "policy", "add the keys to that one, or use an operator policy"
-	if p.Operator {
-		kind, advice = "operator policy", "add the keys to that one"
-	}
-	before.Policies = slices.DeleteFunc(before.Policies, func(o access.Policy) bool { return o.Operator != p.Operator })
-	after, alone := before.Clone(), access.Extras{Vhosts: before.Vhosts, Policies: []access.Policy{p}}
-	after.SetPolicy(p)
-	var overlaps Tally
-	matched := false
-	compare := func(native string, labels map[string]string) (err error) {
-		choose := func(x *access.Extras) string {
-			c, failed := policy.ForLabels(x, native, labels, false)
-			err = cmp.Or(err, failed, ctx.Err())
-			return cmp.Or(c.Policy, c.Operator)
-		}
-		was, next, matches := choose(&before), choose(&after), choose(&alone) != ""
-		matched = matched || matches
-		var text string
-		switch {
-		case err != nil:
-			return err
-		case next == p.Name && was != "" && was != p.Name:
-			text = fmt.Sprintf("will lose the %s %q", kind, was)
-		case next != p.Name && matches:
-			text = fmt.Sprintf("will have the %s %q instead", kind, next)
-		default:
-			return nil
-		}
-		overlaps.add(vhost.Original(native, labels), text+", because only one counts for a queue: to have both, "+advice)
-		return nil
-	}
-	err := eachSelected(ctx, conn, v.Prefix(), v.Has, matchedBy(&alone), func(q *client.QueueInfo, labels map[string]string) error {
-		return compare(q.Name, labels)
-	})
-	if err != nil {
-		return nil, err
-	}
-	if name := onlyName(p.Pattern); name != "" && !matched { // a program will declare that queue
-		if err := compare(v.Map(name), map[string]string{vhost.DeclarationLabel: `{"durable":true}`, vhost.NameLabel: name}); err != nil {
-			return nil, err
-		}
-	}
-	return overlaps.Warnings(), nil
-}
-
-// onlyName returns the name in a pattern such as ^orders$, or "" if the pattern has another form.
-func onlyName(pattern string) string {
-	inner, anchored := strings.CutPrefix(pattern, "^")
-	inner, ends := strings.CutSuffix(inner, "$")
-	if re, err := regexp.Compile(inner); anchored && ends && err == nil {
-		if name, whole := re.LiteralPrefix(); whole {
-			return name
-		}
-	}
-	return ""
+// dropsLetters reports whether a queue neither keeps nor forwards its rejected and expired messages.
+func dropsLetters(o *client.QueueOptions) bool {
+	return o.DropDeadLetters && !o.KeepRejected && o.DeadLetterRoute == nil && o.DeadLetterTarget == ""
 }
