@@ -1,10 +1,6 @@
 package fsm
 
 import (
-	"strings"
-
-	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
-	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -43,13 +39,10 @@ func (s *state) waitForRetryChanged(q *queue) {
 // declaration label, so that the option ends with the policy.
 func (s *state) orderQueuesOfPolicies() {
 	for _, q := range s.queues.Values() {
-		if !q.settings.Exclusive || !policy.ReadLabels(q.name, policy.LabelMap(q.options.get().Labels)).HasBackoffKey() {
+		if !q.settings.Exclusive || !q.options.labels().parse(q.name).HasBackoffKey() {
 			continue
 		}
-		// The declaration is the label in which AMQP keeps a queue's arguments and policy, as a JSON object. The new
-		// field goes first, because the policy must stay the last field.
-		_, fields, _ := strings.Cut(q.options.declaration(), "{")
-		label := api.Label{Name: vhost.DeclarationLabel, Value: `{"` + vhost.WaitsField + `":true,` + fields}
+		label := q.options.labels().waitingDeclaration()
 		change := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{WaitForRetry: true}, Labels: []api.Label{label}}}
 		// No session asks for this change (nil). If the labels would be too large, the queue stays as it is.
 		if next, r := planOptions(&s.view, nil, q.name, q.options, &change); r.Code == api.CodeOK {

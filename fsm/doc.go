@@ -106,7 +106,7 @@
 //	feeds.go                                   the owners of subscriptions, bindings, schedules and dead-letter targets
 //	policies.go                                RabbitMQ's policies and operator policies
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
-//	options.go                                 labels and the dead-letter target of a queue
+//	options.go, labels.go                      labels and the dead-letter target of a queue
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	refusedletters.go                          dead letters that count against these limits
 //	dedup.go                                   deduplication

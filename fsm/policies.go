@@ -55,12 +55,12 @@ func (s *state) passPolicyFeeds(old *access.Rules) {
 	// has lost the role.
 	succession := feed.NewSuccession(old, rules, rules.Extras().Policies)
 	for _, q := range s.queues.Values() {
-		if o := q.options.get(); o.owner != "" && succession.Passes(q.targetFeed(), o.owner, o.declaration()) {
+		if o := q.options.get(); o.owner != "" && succession.Passes(q.targetFeed(), o.owner, o.labels().declaration()) {
 			s.giveRoute(q, access.AdminUser)
 		}
 	}
 	for e := range s.exchanges.Copy().Exchanges("") { // a copy, because the loop changes exchanges
-		if e.Owner != "" && succession.Passes(e.Feed(), e.Owner, policy.LabelMap(e.Labels)[vhost.DeclarationLabel]) {
+		if e.Owner != "" && succession.Passes(e.Feed(), e.Owner, labelSet(e.Labels).declaration()) {
 			s.exchanges.SetAlternateOwner(e, access.AdminUser, rules)
 			s.definitions++ // tells readers that a definition has changed
 		}
@@ -76,7 +76,7 @@ func (s *view) checkOperatorPolicy(x *session, name string, q *queue, settings *
 	}
 	// The labels of a queue have its AMQP name, its type, and the name and definition of its operator policy.
 	read := func(t *api.QueueSettings, o queueOptions) policy.Queue {
-		return policy.Queue{Declared: policy.ReadLabels(name, policy.LabelMap(o.Labels)), TTLMs: t.TTLMs, FailureLimit: int64(t.FailureLimit), Rules: o.Rules}
+		return policy.Queue{Declared: o.labels().parse(name), TTLMs: t.TTLMs, FailureLimit: int64(t.FailureLimit), Rules: o.Rules}
 	}
 	was, next := policy.Queue{}, read(settings, o.get())
 	if q != nil {
