@@ -353,7 +353,7 @@ func (s *shardScene) isolation() {
 	s.eventually(func(t *assert.CollectT) { require.ErrorIs(t, app.PauseQueue(ctx, "web.q"), client.ErrDenied) })
 	// The node refuses at once. Its shard applies the revocation a little later, and then ends the user's sessions.
 	s.eventually(func(t *assert.CollectT) {
-		_, err := s.dial(s.ofWeb, "app").Publish(ctx, "web.q", client.Message{})
+		_, err := app.Publish(ctx, "web.q", client.Message{})
 		require.NoError(t, err)
 	})
 }
