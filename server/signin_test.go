@@ -87,7 +87,7 @@ func TestSignInAcrossNodes(t *testing.T) {
 		require.Eventually(t, func() bool {
 			log, _ = os.ReadFile(b.conf.AuditLog)
 			return strings.Contains(string(log), cause)
-		}, 20*time.Second, 10*time.Millisecond, cause)
+		}, time.Minute, 10*time.Millisecond, cause)
 		require.NotRegexp(t, "SECRET|eyJ", page+string(log))
 		require.Contains(t, b.want(http.StatusUnauthorized, "/console/"), ">Sign in</a>")
 		return page

@@ -19,14 +19,14 @@ import (
 func TestRequest(t *testing.T) {
 	n := newFakeNode(t)
 	n.answer = &transport.Answer{Index: 200, Record: recordOf(t, &record.Message{Body: []byte("42"), ContentType: "text/plain"})}
-	require.Equal(t, "42\n", n.run(ExitOK, "", "request", "prices", "chair", "--no-retry", "--tenant", "acme").out)
+	require.Equal(t, "42\n", n.run(ExitOK, "", "request", "prices", "chair", "--no-retry", "--tenant", "acme", "--timeout", "1h").out)
 	var q transport.Request
 	n.lastOp(transport.OpRequest, &q)
 	require.True(t, q.NoRetry)
 	m := sent(t, q.Records)
 	require.Equal(t, "chair", string(m.Body))
 	require.Equal(t, "acme", m.Tenant)
-	require.WithinDuration(t, time.Now().Add(defaultTimeout), time.UnixMilli(int64(m.DeadlineMillis)), time.Minute)
+	require.WithinDuration(t, time.Now().Add(time.Hour), time.UnixMilli(int64(m.DeadlineMillis)), time.Minute)
 	require.JSONEq(t, `{"queue":"prices","id":"0-200-0","empty":false,"content_type":"text/plain","body":"42"}`,
 		n.run(ExitOK, "chair", "request", "prices", "-o", "json").out)
 
@@ -124,7 +124,7 @@ func TestReplyEndsWithItsOutput(t *testing.T) {
 	n := newFakeNode(t)
 	requested(t, n, []string{"a", "b", "c"})
 	var errs strings.Builder
-	code := Run(t.Context(), []string{"reply", "prices", "--echo", "--url", n.url}, Streams{
+	code := Run(t.Context(), []string{"reply", "prices", "--echo", "--url", n.url, "--timeout", patience}, Streams{
 		In: strings.NewReader(""), Out: fullDisk{}, Err: &errs, Env: func(string) (string, bool) { return "", false },
 	})
 	require.Equal(t, ExitFailed, code)

@@ -43,7 +43,7 @@ func endAll(t *testing.T, all []*program, how os.Signal) {
 // asked runs a command against a cluster, and returns its output.
 func asked(t *testing.T, url, in string, args ...string) string {
 	t.Helper()
-	r := ferry(t, map[string]string{"FERRY_URL": url, "FERRY_TIMEOUT": patience}, in, args...)
+	r := ferry(t, map[string]string{"FERRY_URL": url}, in, args...)
 	require.Equal(t, ExitOK, r.code, "%v: %s", args, r.err)
 	return r.out
 }

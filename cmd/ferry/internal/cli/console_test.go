@@ -19,7 +19,7 @@ func TestConsoleNeedsTheKeyOfItsAddress(t *testing.T) {
 	out, w := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		code <- Run(ctx, []string{"console", "--url", n.url}, Streams{In: strings.NewReader(""), Out: w, Err: io.Discard,
+		code <- Run(ctx, []string{"console", "--url", n.url, "--timeout", patience}, Streams{In: strings.NewReader(""), Out: w, Err: io.Discard,
 			Env: func(string) (string, bool) { return "", false }})
 		w.Close()
 	}()

@@ -29,7 +29,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	node := doortest.Start(t)
-	return site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen, "FERRY_TIMEOUT": "1m"}}
+	return site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen}}
 }
 
 // want runs a command, checks its exit code, and returns all that it has printed.

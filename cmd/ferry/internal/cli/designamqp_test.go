@@ -28,7 +28,7 @@ func throughShell(t *testing.T, command string) []string {
 // paste runs a command at a node.
 func paste(t *testing.T, n *amqptest.Node, command string) {
 	t.Helper()
-	r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL, "FERRY_TIMEOUT": patience}, "", throughShell(t, command)...)
+	r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL}, "", throughShell(t, command)...)
 	require.Equal(t, ExitOK, r.code, "%s: %s", command, r.err)
 	require.NotContains(t, r.err, "Warning", command)
 }

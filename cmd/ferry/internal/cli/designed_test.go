@@ -50,7 +50,7 @@ func TestDesignedQueue(t *testing.T) {
 				}
 			})
 			show := func() (q view.Queue) {
-				r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", "queue", "show", queue, "-o", "json")
+				r := ferry(t, map[string]string{"FERRY_URL": d.url}, "", "queue", "show", queue, "-o", "json")
 				if r.code == ExitOK {
 					require.NoError(t, json.Unmarshal([]byte(r.out), &q))
 				}
@@ -105,7 +105,7 @@ func TestTry(t *testing.T) {
 	t.Parallel()
 	d := startDev(t)
 	args := []string{"design", "--rate", "50", "--handler", "20ms", "--failures", "5%", "--groups", "100", "--try", "2s", "-o", "json"}
-	r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", args...)
+	r := ferry(t, map[string]string{"FERRY_URL": d.url}, "", args...)
 	var v view.Design
 	require.NoError(t, json.Unmarshal([]byte(r.out), &v), r.err)
 	require.Greater(t, v.Try.Messages, 50)

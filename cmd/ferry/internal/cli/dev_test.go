@@ -75,7 +75,7 @@ func startDev(t *testing.T, args ...string) *devServer {
 // run runs a command against the cluster and expects an exit code.
 func (d *devServer) run(t *testing.T, code int, in string, args ...string) ran {
 	t.Helper()
-	r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, in, args...)
+	r := ferry(t, map[string]string{"FERRY_URL": d.url}, in, args...)
 	require.Equal(t, code, r.code, "ferry %s: %s%s", strings.Join(args, " "), r.out, r.err)
 	return r
 }
@@ -438,7 +438,7 @@ func testOrderOfLines(t *testing.T, d *devServer) {
 	d.run(t, ExitOK, "", "queue", "create", "narrow", "--max-bytes", "10KiB")
 	consumed := make(chan ran, 1)
 	go func() {
-		consumed <- ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", "consume", "narrow", "--count", "600")
+		consumed <- ferry(t, map[string]string{"FERRY_URL": d.url}, "", "consume", "narrow", "--count", "600")
 	}()
 	d.run(t, ExitOK, lines.String(), "publish", "narrow", "--lines")
 	require.Equal(t, lines.String(), (<-consumed).out)

@@ -81,7 +81,7 @@ func TestRestoreBelowMachineVersion3MakesEnvelopesText(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
 	asked(t, from.url, "", "backup", "create", file)
 
-	ran := ferry(t, map[string]string{"FERRY_URL": to.url, "FERRY_TIMEOUT": patience}, "", "backup", "restore", file, "--queues", "q")
+	ran := ferry(t, map[string]string{"FERRY_URL": to.url}, "", "backup", "restore", file, "--queues", "q")
 	require.Equal(t, ExitOK, ran.code, ran.err)
 	require.Equal(t, 1, strings.Count(ran.err, "Left out: the envelopes"), ran.err)
 	require.Regexp(t, `"header":{"n":\["7"\],"reply-to":\["any text"\]},"content_type":"text/plain","body":"one".*\n.*"two".*\n.*"three"`,

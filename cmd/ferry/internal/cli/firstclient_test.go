@@ -38,7 +38,7 @@ func TestFirstClient(t *testing.T) {
 		o.start(t)
 		address = strings.TrimPrefix(o.url, "ferry://")
 		// That client does not retry operations that a node without a leader refuses.
-		r := ferry(t, map[string]string{"FERRY_URL": o.url, "FERRY_TIMEOUT": patience}, "", "queue", "create", "first")
+		r := ferry(t, map[string]string{"FERRY_URL": o.url}, "", "queue", "create", "first")
 		require.Equal(t, ExitOK, r.code, r.err)
 	}
 	conn, err := net.Dial("tcp", address)

@@ -91,7 +91,7 @@ func TestTheAdvisedCommandsFreeThePublishersOfAHeldQueue(t *testing.T) {
 			}
 			n := amqptest.Start(t, littleMemory...)
 			run := func(args ...string) string {
-				r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL, "FERRY_TIMEOUT": patience}, "", args...)
+				r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL}, "", args...)
 				require.Equal(t, ExitOK, r.code, r.err)
 				return r.out
 			}

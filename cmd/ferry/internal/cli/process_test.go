@@ -154,7 +154,7 @@ func smallNode(t *testing.T, args ...string) (o *oneNode, p *program, check func
 }
 
 func (o *oneNode) ferry(t *testing.T, in string, args ...string) ran {
-	return ferry(t, map[string]string{"FERRY_URL": o.url, "FERRY_TIMEOUT": patience}, in, args...)
+	return ferry(t, map[string]string{"FERRY_URL": o.url}, in, args...)
 }
 
 // A node accepts a backlog that is larger than its memory, and has it after a restart.

@@ -39,7 +39,7 @@ func TestLinesWaitForRoom(t *testing.T) {
 	n.results[transport.OpPublish] = transport.Result{Index: 9, Code: api.CodeBusy, Cause: api.CauseMessages}
 	ended := make(chan ran, 1)
 	go func() {
-		ended <- ferry(t, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": patience}, "one\ntwo", "publish", "q", "--lines", "-o", "json")
+		ended <- ferry(t, map[string]string{"FERRY_URL": n.url}, "one\ntwo", "publish", "q", "--lines", "-o", "json")
 	}()
 	require.Eventually(t, func() bool { return len(n.published()) >= 6 }, time.Minute, time.Millisecond, "it does not try again")
 	n.change(func() { delete(n.results, transport.OpPublish) })
@@ -102,7 +102,7 @@ func TestSomeLines(t *testing.T) {
 func TestPermanentRefusal(t *testing.T) {
 	n := newFakeNode(t)
 	n.refuses = api.CodeVersion
-	r := ferry(t, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": patience}, "", "publish", "q", "m")
+	r := ferry(t, map[string]string{"FERRY_URL": n.url}, "", "publish", "q", "m")
 	require.Equal(t, ExitRefused, r.code)
 	require.Contains(t, r.err, "no common protocol version")
 }

@@ -43,7 +43,7 @@ func (m *member) kill(t *testing.T) {
 
 func (m *member) ferry(t *testing.T, in string, args ...string) ran {
 	t.Helper()
-	return ferry(t, map[string]string{"FERRY_URL": m.URL(), "FERRY_TIMEOUT": patience, "FERRY_DATA": m.Data}, in, args...)
+	return ferry(t, map[string]string{"FERRY_URL": m.URL(), "FERRY_DATA": m.Data}, in, args...)
 }
 
 func (m *member) ok(t *testing.T, args ...string) string {

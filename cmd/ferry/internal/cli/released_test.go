@@ -489,7 +489,7 @@ func restoreReleased(r *recording) {
 
 	r.node.start(t)
 	for _, args := range [][]string{{"backup", "show", path}, {"backup", "restore", path, "--access"}} {
-		got := ferry(t, map[string]string{"FERRY_URL": r.node.url, "FERRY_TIMEOUT": patience}, "", args...)
+		got := ferry(t, map[string]string{"FERRY_URL": r.node.url}, "", args...)
 		require.Equal(t, ExitOK, got.code, got.err)
 	}
 	r.awaitNewestVersion()

@@ -89,7 +89,7 @@ func (p party) background(f func()) {
 }
 
 func (p party) ferry(args ...string) ran {
-	return ferryContext(p.Context(), map[string]string{"FERRY_URL": "ferry://" + p.node.Config.Listen, "FERRY_TIMEOUT": patience}, "", args...)
+	return ferryContext(p.Context(), map[string]string{"FERRY_URL": "ferry://" + p.node.Config.Listen}, "", args...)
 }
 
 // post returns the messages in the answer, if it has some.

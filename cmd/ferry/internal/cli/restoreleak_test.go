@@ -16,7 +16,7 @@ func TestQueueIsRestoredBesideLeakedQueues(t *testing.T) {
 	t.Parallel()
 	n, file := amqptest.Start(t, "--memory-limit", "32MiB"), filepath.Join(t.TempDir(), "backup")
 	run := func(args ...string) string {
-		r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL, "FERRY_TIMEOUT": "1m"}, "", args...)
+		r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL}, "", args...)
 		require.Equal(t, ExitOK, r.code, r.err)
 		return r.out + r.err
 	}

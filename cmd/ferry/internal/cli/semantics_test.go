@@ -92,7 +92,7 @@ type defaultsRig struct {
 
 func newDefaultsRig(t *testing.T, node *amqptest.Node, protocol, name string) *defaultsRig {
 	r := &defaultsRig{name: name, disconnect: node.Client.CloseIdleConnections}
-	r.site = site{t, node.Node, map[string]string{"FERRY_URL": node.NativeURL, "FERRY_TIMEOUT": "1m"}}
+	r.site = site{t, node.Node, map[string]string{"FERRY_URL": node.NativeURL}}
 	r.resend = func() { r.publish(""); r.publish("") }
 	switch protocol {
 	case "Go":

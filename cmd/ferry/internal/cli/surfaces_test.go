@@ -41,7 +41,7 @@ func newSurfaces(t *testing.T, flags ...string) surfaces {
 	node := doortest.Start(t, flags...)
 	c := console.New(console.Options{Write: true, Conn: node.Conn})
 	t.Cleanup(func() { c.Close() })
-	return surfaces{site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen, "FERRY_TIMEOUT": "1m"}}, c}
+	return surfaces{site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen}}, c}
 }
 
 func (s surfaces) run(name string, test func(s surfaces)) {

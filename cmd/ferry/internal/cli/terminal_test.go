@@ -28,7 +28,7 @@ func TestEverydayCommands(t *testing.T) {
 	url := "ferry://" + doortest.Start(t).Config.Listen
 	run := func(t *testing.T, code int, in string, args ...string) ran {
 		t.Helper()
-		r := ferry(t, map[string]string{"FERRY_URL": url, "FERRY_TIMEOUT": patience}, in, args...)
+		r := ferry(t, map[string]string{"FERRY_URL": url}, in, args...)
 		require.Equal(t, code, r.code, "ferry %q: %s%s", args, r.out, r.err)
 		return r
 	}

@@ -46,13 +46,22 @@ func TestAHungJobComesBack(t *testing.T) {
 	t.Parallel()
 	node := amqptest.Start(t)
 	// One failure reaches the limit, so the dead letters show which messages have failed.
-	limited := amqp.Table{timeoutArgument: 500, "x-delivery-limit": 0}
+	limited := amqp.Table{"x-delivery-limit": 0}
+	// A test that has further steps after a delivery sets the timeout after them, or it could close the channel first.
+	var policies sync.Mutex
+	setTimeout := func(p *program) {
+		policies.Lock()
+		defer policies.Unlock()
+		policy := access.Policy{Vhost: "/", Name: p.queue, Pattern: p.queue, Definition: []byte(`{"consumer-timeout":500}`)}
+		p.must(declaration.SetPolicy(t.Context(), node.Conn, policy))
+	}
 	for name, test := range (tests{
 		"only the overdue message fails": func(t *testing.T, p *program) {
 			p.declare(p.queue, limited)
 			p.send("abcd")
 			deliveries := p.consume(p.queue, "", false)
 			p.must(p.expect(deliveries, "a").Ack(false))
+			setTimeout(p)
 			p.expectTimeout()
 			require.Equal(t, "cd", p.other().drain(p.queue))
 			require.EqualValues(t, 1, p.info().Dead)
@@ -73,6 +82,7 @@ func TestAHungJobComesBack(t *testing.T) {
 			p.send("ab")
 			p.get()
 			p.get()
+			setTimeout(p)
 			p.expectTimeout()
 			require.Equal(t, "b", p.other().drain(p.queue))
 		},
@@ -84,6 +94,7 @@ func TestAHungJobComesBack(t *testing.T) {
 			p.must(p.TxCommit())
 			p.get()
 			p.must(p.get().Ack(true))
+			setTimeout(p)
 			p.expectTimeout()
 			require.Equal(t, "c", p.other().drain(p.queue))
 		},
@@ -104,22 +115,22 @@ func TestAHungJobComesBack(t *testing.T) {
 		"a policy reaches a consumer that runs": func(t *testing.T, p *program) {
 			p.declare(p.queue, nil)
 			deliveries := p.consume(p.queue, "", false)
-			policy := access.Policy{Vhost: "/", Name: "p", Pattern: p.queue, Definition: []byte(`{"consumer-timeout":500}`)}
-			p.must(declaration.SetPolicy(t.Context(), node.Conn, policy))
+			setTimeout(p)
 			p.other().send("a")
 			p.expect(deliveries, "a")
 			p.expectTimeout()
 		},
 		"a cancelled consumer": func(t *testing.T, p *program) {
-			p.declare(p.queue, amqp.Table{timeoutArgument: 500})
+			p.declare(p.queue, nil)
 			p.send("a")
 			p.expect(p.consume(p.queue, "c", false), "a")
 			p.must(p.Cancel("c", false))
+			setTimeout(p)
 			p.expectTimeout()
 			require.Equal(t, "a", p.other().drain(p.queue))
 		},
 		"a worker that reads nothing": func(t *testing.T, p *program) {
-			p.declare(p.queue, limited)
+			p.declare(p.queue, amqp.Table{timeoutArgument: 500, "x-delivery-limit": 0})
 			var paused sync.Mutex
 			conn, err := node.TryDial(amqp.Config{Heartbeat: time.Hour, Dial: func(network, address string) (net.Conn, error) {
 				socket, err := net.Dial(network, address)
