@@ -42,7 +42,7 @@ run: build ## start three nodes and the console; Ctrl-C stops them and deletes t
 	bin/ferry dev
 
 test: ## the quick tests in memory, and three nodes that lose their leader; needs only Go
-	scripts/test.sh test
+	@scripts/test.sh test
 
 lint: ## gofmt, vet and staticcheck, for all modules and build tags, and actionlint
 	scripts/lint.sh

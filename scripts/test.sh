@@ -3,8 +3,8 @@
 #
 # The package and the build tag of a test's file decide its level:
 #
-#   test        files without a tag, outside the packages of the harness, with -short
-#   test-race   the same without -short, and with the race detector, which the next two use as well
+#   test        files without a tag, outside the packages of the harness and the aids, with -short
+#   test-race   the same and the aids, without -short, and with the race detector, like the next two
 #   test-e2e    files with the tag e2e, in any package: real nodes, signals, small disks
 #   test-tools  the packages of the harness; a file there has the tag tools if it needs root or
 #               real nodes
@@ -18,6 +18,9 @@ target=${1:-test}
 
 # Many tests wait for disks and timers, so more of them run at once than there are cores.
 at_once=$(($(getconf _NPROCESSORS_ONLN) + 2))
+
+# The packages below these folders only measure, show or test the broker. Each is one more program to link.
+aids='cmd/ferry/internal/bench|examples|internal/testkit'
 
 # packages [-v]: the packages of the harness; with -v all others.
 packages() {
@@ -54,8 +57,10 @@ require_lab() {
 require Go command -v go
 case $target in
 test)
+	echo "The first run compiles for some minutes."
 	export GOGC=400 # saves a sixth of the CPU time
-	part tests tests -short -p $at_once -parallel $at_once $(packages -v)
+	# The tests of server mostly wait, so they start first, while there is other work for the cores.
+	part tests tests -short -p $at_once -parallel $at_once ./server $(packages -v | grep -vE "/($aids)/")
 	;;
 test-race)
 	require_c
