@@ -415,6 +415,9 @@ func TestRetryLoopOfHeldQueuesDrains(t *testing.T) {
 }
 
 func TestEmptyQueueFlowsBesideThousandsOfEqualOnes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	const queues = 2000
 	lettersTest(t, command.VersionCurrent, func(t *testing.T, stage *takeStage) {
 		s := &tightStage{takeStage: stage, ctx: t.Context()}

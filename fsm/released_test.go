@@ -34,6 +34,9 @@ var releases = []release{
 func TestReleasedLogsGiveEqualDigests(t *testing.T) {
 	for _, r := range releases {
 		t.Run(fmt.Sprint("version ", r.version), func(t *testing.T) {
+			if testing.Short() && r.version != releases[len(releases)-1].version {
+				t.Skip("long")
+			}
 			replayLogs(t, r.logs(t), func(t *testing.T, s *state) {
 				if s.Version() != r.version {
 					t.Errorf("machine version %d, want %d", s.Version(), r.version)

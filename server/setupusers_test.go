@@ -141,6 +141,9 @@ func TestPasswordThatCannotBeUsedStopsTheFirstStart(t *testing.T) {
 }
 
 func TestLeftoverGuestIsNoAdministratorBesideTheUsersOfAFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	const hash = `"password_hash":"c2FsdL7ekDhtRQzqi3e4IviIcGXk5avxMsL53M/Mf71Mul41"` // of "secret"
 	for name, c := range map[string]struct {

@@ -61,6 +61,9 @@ func inspect(t *testing.T, dir, what string) (r inspected) {
 // TestInspectPredictsOpen damages one file of a store. An inspection finds the same loss of data
 // as Open, and changes nothing.
 func TestInspectPredictsOpen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	seed := *rotSeed
 	if seed == 0 {
 		seed = rand.Uint64()

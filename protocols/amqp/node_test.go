@@ -362,6 +362,9 @@ func TestAStoppingNodeCloses320AndReturnsItsMessagesAtOnce(t *testing.T) {
 }
 
 func TestAConsumerThatDoesNotReadGetsFewMessagesAndLosesNone(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	t.Parallel()
 	const count, size = 80, 500_000
 	n := amqptest.Start(t)

@@ -110,6 +110,9 @@ func storedShare(stream []byte) float64 {
 }
 
 func TestOnlyDataThatShrinksIsCompressed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
 	r := seeded(1)
 	var stream bytes.Buffer
 	w := newWriter(&stream)
