@@ -75,7 +75,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ if ne $labels.group \"0\" }}the shard with group {{ $labels.group }} of {{ end }}{{ $labels.job }} refuses publishes, alarm: {{ $labels.alarm }}"
-          description: "The leader has an alarm. Add memory or disk space. `ferry queue purge` helps too, but deletes messages permanently. See docs/operations/monitoring.md#alarms"
+          description: "The leader has an alarm, and `ferry cluster status` shows its remedies. Let consumers drain the queues, or add memory or disk space. `ferry queue purge` helps too, but deletes messages permanently. See docs/operations/monitoring.md#alarms"
 
       - alert: FerryReplicaPaused
         expr: max by (job, instance, group) (ferry_cluster_replica_paused) == 1
@@ -159,7 +159,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "every client that reaches {{ $labels.instance }} is an administrator"
-          description: "Anyone can connect as an administrator, or as a node. Secure the cluster, or accept it with `--without-auth`. See docs/operations/tls.md#secure-a-running-cluster"
+          description: "Anyone can connect as an administrator, or as a node. Secure the cluster. `--without-auth` only silences this alert. See docs/operations/tls.md#secure-a-running-cluster"
 
       - alert: FerryCertificateExpires
         expr: ceil(ferry_server_certificate_days_left) <= 30 > 7
@@ -180,14 +180,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a user's token expires within {{ $value }} days"
-          description: "A token expires soon. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"
+          description: "A token expires soon, or has expired. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"
 
       - alert: FerryTokenExpires
         expr: ceil(min by (job) (ferry_server_token_days_left)) <= 7
         labels: {severity: critical}
         annotations:
           summary: "a user's token {{ if gt $value 0.0 }}expires within {{ $value }} days{{ else }}has expired{{ end }}"
-          description: "A token expires soon. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"
+          description: "A token expires soon, or has expired. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"
 
       - alert: FerryReloadFailed
         expr: max by (job, instance) (ferry_node_warning{kind="reload_failed"}) == 1

@@ -209,7 +209,7 @@ tests:
       - eval_time: 2m
         alertname: FerryPublishesRefused
         exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", alarm: disk}, exp_annotations: {summary: "ferry refuses publishes, alarm: disk",
-            description: &FerryPublishesRefused "The leader has an alarm. Add memory or disk space. `ferry queue purge` helps too, but deletes messages permanently. See docs/operations/monitoring.md#alarms"}}]
+            description: &FerryPublishesRefused "The leader has an alarm, and `ferry cluster status` shows its remedies. Let consumers drain the queues, or add memory or disk space. `ferry queue purge` helps too, but deletes messages permanently. See docs/operations/monitoring.md#alarms"}}]
       - eval_time: 6m
         alertname: FerryNodeImpaired
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n1, warning: slow_disk}, exp_annotations: {summary: "n1 should not lead, warning: slow_disk",
@@ -444,7 +444,7 @@ tests:
       - alertname: FerryTokenExpires
         eval_time: 0m
         exp_alerts: [{exp_labels: {severity: warning, job: ferry}, exp_annotations: {summary: "a user's token expires within 30 days",
-            description: &FerryTokenExpires "A token expires soon. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"}}]
+            description: &FerryTokenExpires "A token expires soon, or has expired. `ferry user list` names the user. Rotate the token. See docs/operations/access.md#tokens"}}]
       - alertname: FerryTokenExpires
         eval_time: 1m
         exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token expires within 7 days",
@@ -473,7 +473,7 @@ tests:
           - exp_labels: {severity: warning, job: ferry, instance: n1}
             exp_annotations:
               summary: every client that reaches n1 is an administrator
-              description: &FerryNodeOpen "Anyone can connect as an administrator, or as a node. Secure the cluster, or accept it with `--without-auth`. See docs/operations/tls.md#secure-a-running-cluster"
+              description: &FerryNodeOpen "Anyone can connect as an administrator, or as a node. Secure the cluster. `--without-auth` only silences this alert. See docs/operations/tls.md#secure-a-running-cluster"
       - alertname: FerryCertificateExpires
         eval_time: 6m
         exp_alerts:
