@@ -17,6 +17,9 @@ func TestFunctionsOfArchitecture(t *testing.T) {
 	functions := regexp.MustCompile("`(client|broker|dispatch|cluster|store|snapshot|fsm)\\.([\\w.]+)`").FindAllStringSubmatch(read(t, "internals/architecture.md"), -1)
 	require.Greater(t, len(functions), 40, "functions were not found")
 	for _, f := range functions {
+		if f[2] == "go" { // a file, such as cluster.go
+			continue
+		}
 		if names[f[1]] == nil {
 			names[f[1]] = declared(t, directories[f[1]])
 		}
