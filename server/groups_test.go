@@ -352,10 +352,13 @@ func (s *shardScene) isolation() {
 	app = s.dial(s.ofWeb, "app")
 	s.eventually(func(t *assert.CollectT) { require.ErrorIs(t, app.PauseQueue(ctx, "web.q"), client.ErrDenied) })
 	// The node refuses at once. Its shard applies the revocation a little later, and then ends the user's sessions.
-	s.eventually(func(t *assert.CollectT) {
-		_, err := app.Publish(ctx, "web.q", client.Message{})
-		require.NoError(t, err)
-	})
+	// A new session can attach only after that, so this waits for the shard.
+	s.works(s.dial(s.ofWeb, "app"), "web.q")
+	// The old connection recovers. Only the call that finds its session ended may fail.
+	if _, err := app.Publish(ctx, "web.q", client.Message{}); err != nil {
+		require.ErrorIs(s, err, client.ErrSessionExpired)
+	}
+	s.works(app, "web.q")
 }
 
 func TestWarningAboutManyReplicas(t *testing.T) {
