@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"maps"
 	"math/big"
 	"slices"
 
@@ -81,7 +82,7 @@ func (m *Model) moveParked() {
 func (m *Model) moveDead(effects []fsm.Effect, look Look) {
 	for _, q := range m.queueList() {
 		if len(m.deadByTime[q]) > 0 {
-			m.moveInOrder(q, dlqSeqs(q.dlq, effects, look))
+			m.moveInOrder(q, newLetters(q.dlq, effects, look))
 		}
 	}
 	m.deadByTime = map[*queue][]*message{}
@@ -90,47 +91,50 @@ func (m *Model) moveDead(effects []fsm.Effect, look Look) {
 // moveDeadOf moves these messages of a queue that is about to be deleted. Its dead-letter
 // queue is deleted with it, so the order follows from the trace events.
 func (m *Model) moveDeadOf(q *queue) {
-	seqs := map[api.MessageID]uint64{}
-	for i, e := range m.traced {
+	var order []api.MessageID
+	for _, e := range m.traced {
 		if e.Kind == api.TraceDead && e.Queue == q.name {
-			seqs[e.ID] = uint64(i)
+			order = append(order, e.ID)
 		}
 	}
-	m.moveInOrder(q, seqs)
+	m.moveInOrder(q, order)
 	delete(m.deadByTime, q)
 }
 
-// moveInOrder moves these messages of a queue in the order of seqs.
-func (m *Model) moveInOrder(q *queue, seqs map[api.MessageID]uint64) {
-	dying := m.deadByTime[q]
-	slices.SortStableFunc(dying, func(a, b *message) int { return rank(seqs, a) - rank(seqs, b) })
+// moveInOrder moves these messages of a queue, one for each ID in order. Messages that did
+// not fit are not listed, and come last.
+func (m *Model) moveInOrder(q *queue, order []api.MessageID) {
+	dying := slices.Clone(m.deadByTime[q])
+	for _, id := range order {
+		if i := slices.IndexFunc(dying, func(msg *message) bool { return msg.id == id }); i >= 0 {
+			m.moveOrPark(q, dying[i])
+			dying = slices.Delete(dying, i, i+1)
+		}
+	}
 	for _, msg := range dying {
 		m.moveOrPark(q, msg)
 	}
 }
 
-// dlqSeqs returns the sequence numbers in a dead-letter queue by message ID, including
-// messages that were delivered from it in this entry.
-func dlqSeqs(dlq *queue, effects []fsm.Effect, look Look) map[api.MessageID]uint64 {
-	seqs := map[api.MessageID]uint64{}
+// newLetters returns, in order, the IDs of the dead letters that the machine has added and
+// the model has not, including those that were delivered in this entry. Older letters must
+// not count, because copies of a message have the same ID.
+func newLetters(dlq *queue, effects []fsm.Effect, look Look) (order []api.MessageID) {
+	ids := map[uint64]api.MessageID{}
 	for _, e := range effects {
 		if e.Kind == fsm.EffectDeliver && e.Incarnation == dlq.id {
-			seqs[e.ID] = e.Place
+			ids[e.Place] = e.ID
 		}
 	}
 	for _, info := range look(dlq.name) {
-		seqs[info.ID] = info.Place
+		ids[info.Place] = info.ID
 	}
-	return seqs
-}
-
-// rank returns a message's sequence number in the dead-letter queue. A message that did not
-// fit is last.
-func rank(seqs map[api.MessageID]uint64, msg *message) int {
-	if seq, ok := seqs[msg.id]; ok {
-		return int(seq)
+	for _, seq := range slices.Sorted(maps.Keys(ids)) {
+		if seq > dlq.lastSeq {
+			order = append(order, ids[seq])
+		}
 	}
-	return 1 << 62
+	return order
 }
 
 // blocked reports whether a message group waits, because one of its messages waits for a
