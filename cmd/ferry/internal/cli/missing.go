@@ -41,7 +41,9 @@ func (a *app) explainMissing(c *cobra.Command) {
 		}
 		defer conn.Close() // it has only read
 		advice := a.vhostAdvice(ctx, conn, c)
-		if advice == "" && missing && c.Name() != "create" {
+		// Only the leader knows that a name is free, and --stale must not wait for one.
+		stale, _ := c.Flags().GetBool("stale") // false if the command lacks the flag
+		if advice == "" && missing && !stale && c.Name() != "create" {
 			advice = a.createAdvice(ctx, conn, c, named)
 		}
 		return fmt.Errorf("%w%s", err, advice)
