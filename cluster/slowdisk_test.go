@@ -156,7 +156,9 @@ func TestShardOnSlowDisksOpensInItsFirstGenerationAndRecovers(t *testing.T) {
 				defer s.close()
 				s.setFlush(millis * time.Millisecond)
 				s.work(s.formed("a", "b", "c"))
-				s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "fast", Durability: api.DurabilityMemory})
+				// With syncs of 1.2 s, this takes about a minute.
+				_, err := s.changeWithin(2*time.Minute, transport.ControlCreateShard, "", transport.ShardChange{Shard: "fast", Durability: api.DurabilityMemory})
+				require.NoError(t, err)
 				s.settle()
 				first := s.generation(1)
 				require.Equal(t, s.layout().Shard(1).Created, first)
