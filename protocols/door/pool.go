@@ -100,7 +100,8 @@ func (p *pool) use(who Caller) *sharedConn {
 	if s == nil || s.expires < expires {
 		var closing <-chan struct{}
 		if s != nil {
-			if s.replaced = true; s.users == 0 {
+			s.replaced = true
+			if s.users == 0 {
 				s.idle.Stop()
 				s.end()
 				closing = s.closed
