@@ -162,11 +162,11 @@ func noteBacklogs(all *limit.Uses, s fsm.View, first uint64, disk, memory budget
 
 // backlogUses compares a backlog with the sizes at which it is held.
 func backlogUses(b fsm.Backlog, disk, memory budget.Room) (onDisk, inMemory limit.Use) {
-	use := func(r budget.Room, bytes uint64) limit.Use {
+	use := func(r budget.Room, bytes, dead uint64) limit.Use {
 		size := min(int64(bytes), r.Used) // as in Room.Holds
-		return limit.Use{Used: size, Max: max(1, r.Limit(size))}
+		return limit.Use{Used: size, Max: max(1, r.Limit(size, int64(dead)))}
 	}
-	return use(disk, b.Bytes), use(memory, b.Memory)
+	return use(disk, b.Bytes, b.Dead.Bytes), use(memory, b.Memory, b.Dead.Memory)
 }
 
 // heldReport is a held queue as it is now, up to a minute after its last refusal.

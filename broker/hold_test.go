@@ -225,6 +225,51 @@ func TestTwoHeldQueuesInARowDrainBesideTheirProducer(t *testing.T) {
 	})
 }
 
+// takeOne publishes a message, and leases it.
+func (s *tightStage) takeOne(queue string, m client.Message) client.Handle {
+	s.t.Helper()
+	_, err := s.near.Publish(s.ctx, queue, m)
+	require.NoError(s.t, err)
+	taken, err := s.near.Take(s.ctx, queue, client.TakeOptions{Lease: time.Hour})
+	require.NoError(s.t, err)
+	return taken[0].Handle
+}
+
+func (s *tightStage) rejectOne(queue string, m client.Message) {
+	s.t.Helper()
+	_, err := s.near.Settle(s.ctx, s.takeOne(queue, m).Reject(""))
+	require.NoError(s.t, err)
+}
+
+func TestMessagesThatNoWorkerCanTakeDoNotStopAFullPipeline(t *testing.T) {
+	large := client.Message{Body: make([]byte, 600_000)}
+	for name, c := range map[string]struct {
+		leave            func(*tightStage)
+		producer, worker bool // may publish to the last stage
+	}{
+		"dead":   {func(s *tightStage) { s.rejectOne("mail", large) }, true, true},
+		"parked": {func(s *tightStage) { s.rejectOne("mail", client.Message{}); s.rejectOne("mail", large) }, true, true},
+		"delayed": {func(s *tightStage) {
+			_, err := s.near.Publish(s.ctx, "mail", client.Message{Body: large.Body, Delay: time.Hour})
+			require.NoError(s.t, err)
+		}, false, true},
+		"leased": {func(s *tightStage) { s.takeOne("mail", large) }, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tightTest(t, []string{"shipping"}, func(t *testing.T, s *tightStage) {
+				s.declare("mail", client.QueueSettings{DLQMessages: 1}, client.QueueOptions{})
+				c.leave(s)
+				worker := s.from(2)
+				s.work(worker, "shipping", func(*client.Delivery) error { <-s.ctx.Done(); return nil })
+				s.fill("shipping", func() error { return s.send(worker, "shipping") })
+				require.Equal(t, c.worker, s.send(worker, "mail") == nil)
+				s.drain("mail")
+				require.Equal(t, c.producer, s.send(s.from(1), "mail") == nil)
+			})
+		})
+	}
+}
+
 func TestWorkerThatFeedsItsHeldQueueGoesBeforeProducers(t *testing.T) {
 	poll := func(s *tightStage, from, to *client.Conn) *atomic.Int64 {
 		done := new(atomic.Int64)

@@ -13,15 +13,33 @@ import (
 // A leader that runs short of room holds its large queues: it refuses their messages before the log. The
 // functions here find these queues and their workers by the leader's rule. They only read the state.
 
-// Backlog is the size of a queue's messages, in all their states. A body that queues share counts in full.
-type Backlog struct {
+// Size is the room that messages take. A body that queues share counts in full.
+type Size struct {
 	Bytes  uint64 // on the disk
 	Memory uint64 // beside their bodies
+}
+
+// Plus returns the sum of two sizes.
+func (a Size) Plus(b Size) Size { return Size{a.Bytes + b.Bytes, a.Memory + b.Memory} }
+
+// Backlog is the size of a queue's messages, in all their states.
+type Backlog struct {
+	Size
+	Dead    Size // the part of its dead letters, also of the parked ones
+	Delayed Size // the part that waits for a delay or a retry
 
 	Replaces bool // each new message replaces an old one, so the backlog grows only if they get larger
 
 	// LeakOf is the number of queues in the share of an empty queue that seems leaked, and otherwise 0.
 	LeakOf int64
+}
+
+// MostlyDead reports whether dead letters take most of a backlog's memory or, for another cause, its disk space.
+func (b Backlog) MostlyDead(cause api.Cause) bool {
+	if cause == api.CauseMemory {
+		return 2*b.Dead.Memory > b.Memory
+	}
+	return 2*b.Dead.Bytes > b.Bytes
 }
 
 // HoldRule returns the resource of which a backlog takes too much, or api.CauseNone.
@@ -43,22 +61,28 @@ type Client struct {
 	Shared  bool   // it stands for all requests of one user and host, as with SQS
 }
 
-// ownBacklog returns the backlog of a queue without its dead letters.
+// ownBacklog returns the backlog of a queue without its dead-letter queue.
 func (q *queue) ownBacklog() Backlog {
 	if q.messageCount() == 0 {
 		return Backlog{}
 	}
 	memory := q.memory() - q.options.memory()
-	return Backlog{Bytes: q.bytes + memory, Memory: memory} // a snapshot has the index too
+	b := Backlog{Size: Size{q.bytes + memory, memory}} // a snapshot has the index too
+	if waiting, parked := uint64(q.waiting.Len()), uint64(q.parked.Len()); waiting+parked > 0 {
+		// The state has no sums for these, so they count with their average size.
+		each := (memory - q.packed.count*packedBytes) / (q.messageCount() - q.packed.count)
+		bytes := each + q.asideBytes/(waiting+parked)
+		b.Delayed, b.Dead = Size{waiting * bytes, waiting * each}, Size{parked * bytes, parked * each}
+	}
+	return b
 }
 
 // backlogOf returns the backlog of a queue together with its dead-letter queue.
 func (s *view) backlogOf(q *queue) Backlog {
 	b := q.ownBacklog()
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
-		dead := letters.ownBacklog()
-		b.Bytes += dead.Bytes
-		b.Memory += dead.Memory
+		dead := letters.ownBacklog().Size
+		b.Size, b.Dead = b.Plus(dead), b.Dead.Plus(dead)
 	}
 	return b
 }
@@ -208,7 +232,7 @@ func (s *view) AckedBacklog(settles []api.SettleItem) (largest Backlog) {
 	for i := range settles {
 		if q, ok := s.queues.Get(settles[i].Incarnation); ok && settles[i].Action == api.ActionAck {
 			b := s.backlogOf(q)
-			largest = Backlog{Bytes: max(largest.Bytes, b.Bytes), Memory: max(largest.Memory, b.Memory)}
+			largest.Size = Size{max(largest.Bytes, b.Bytes), max(largest.Memory, b.Memory)}
 		}
 	}
 	return largest

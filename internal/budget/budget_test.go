@@ -168,12 +168,12 @@ func TestSlackLeavesWorkersTheirRoom(t *testing.T) {
 		for capacity := 200 * mib * replicas; capacity < 1<<42; capacity *= 2 {
 			s := join(New(Options{}), make([]bool, replicas)...)[0]
 			s.Update(Usage{FreeDisk: capacity})
-			stored := DiskRoom(s.FreeDisk(capacity), 0).Limit(0)
+			stored := DiskRoom(s.FreeDisk(capacity), 0).Limit(0, 0)
 			s.Update(Usage{Stored: stored, FreeDisk: capacity - stored})
 			slack, free := s.Sizes().Slack, s.FreeDisk(capacity-stored)
 			require.True(t, slack.Tight)
 			room := DiskRoom(free-replicas*SlackKinds*slack.Bytes-2*slack.BodyFile, stored)
-			require.False(t, room.Holds(stored, Worker), "%d replicas on %d MiB", replicas, capacity/mib)
+			require.False(t, room.Holds(stored, 0, Worker), "%d replicas on %d MiB", replicas, capacity/mib)
 		}
 	}
 }

@@ -3,10 +3,13 @@ package budget
 // An alarm stops all publishers of a shard, also the workers that publish a result before they ack. So the
 // leader first holds the large queues: only their publishers wait. A queue is held while
 //
-//	Free < min(Reserve + size/32, 64 * size)
+//	Free < min(Reserve + size/32, 64 * (size-idle) + idle)
 //
 // So the largest queue stops first, and an empty one only if it is leaked. The workers of a held queue may go
 // deeper into the reserve, so that the space which they free goes to them before the producers.
+//
+// The factor 64 holds a small queue until its workers have caught up. They cannot shrink its idle part, such as
+// dead letters, so that counts once. Otherwise a few old letters would stop the last stage of a pipeline for good.
 
 // Room is what a shard has left of the disk or the memory, in bytes.
 type Room struct {
@@ -54,8 +57,8 @@ func MemoryRoom(limit, used int64) Room {
 	return Room{max(0, ends-used), used, limit / reservePart}
 }
 
-// Holds reports whether a publish to a queue of this size has to wait.
-func (r Room) Holds(size int64, who Publisher) bool {
+// Holds reports whether a publish to a queue of this size has to wait. idle is the part that no worker can take.
+func (r Room) Holds(size, idle int64, who Publisher) bool {
 	size = min(size, r.Used)
 	leaves := r.Reserve + size/ownSizePart
 	switch who {
@@ -64,8 +67,11 @@ func (r Room) Holds(size int64, who Publisher) bool {
 	case Worker:
 		leaves = r.Reserve / 2
 	}
-	return r.Free < min(leaves, smallTimes*size)
+	return r.Free < min(leaves, weight(size, idle))
 }
+
+// weight returns the most that a queue must leave free.
+func weight(size, idle int64) int64 { return size + (smallTimes-1)*max(0, size-idle) }
 
 // HoldsLeak reports whether the first message for one of so many leaked queues has to wait. They would fill the
 // room with one message each. That is the last stage before the alarm, well after queues of their average size.
@@ -74,15 +80,17 @@ func (r Room) HoldsLeak(queues int64) bool {
 }
 
 // Tight reports whether any queue may be held.
-func (r Room) Tight() bool { return r.Holds(r.Used, Producer) }
+func (r Room) Tight() bool { return r.Holds(r.Used, 0, Producer) }
 
 // heldAt returns the free space below which a queue with all messages of the shard is held, unless it is small.
 func (r Room) heldAt() int64 { return r.Reserve + r.Used/ownSizePart }
 
-// Limit returns the size at which a queue of this size would be held, if no other queue grew.
-func (r Room) Limit(size int64) int64 {
-	all := r.Free + size
-	return max((all-r.Reserve)/(ownSizePart+1)*ownSizePart, all/(smallTimes+1))
+// Limit returns the size at which a queue of this size would be held, if its idle part grew with it, and no
+// other queue did.
+func (r Room) Limit(size, idle int64) int64 {
+	size = max(1, size)
+	all, times := r.Free+size, float64(weight(size, idle))/float64(size)
+	return max((all-r.Reserve)/(ownSizePart+1)*ownSizePart, int64(float64(all)/(times+1)))
 }
 
 // Mark returns the bytes of all entries that Wrote has counted. A measurement of the disk is as of a mark.

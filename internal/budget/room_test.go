@@ -8,21 +8,32 @@ import (
 
 func TestLargestQueueIsHeldFirstAndAnEmptyOneNever(t *testing.T) {
 	r := DiskRoom(40*mib, 700*mib)
-	require.True(t, r.Holds(640*mib, Producer))
-	require.False(t, r.Holds(60*mib, Producer))
-	require.False(t, r.Holds(640*mib, Colleague))
-	require.True(t, DiskRoom(27*mib, 700*mib).Holds(640*mib, Colleague))
-	require.False(t, DiskRoom(12*mib, 700*mib).Holds(640*mib, Worker))
-	require.True(t, DiskRoom(11*mib, 700*mib).Holds(640*mib, Worker))
-	require.False(t, DiskRoom(0, 700*mib).Holds(0, Producer))
+	require.True(t, r.Holds(640*mib, 0, Producer))
+	require.False(t, r.Holds(60*mib, 0, Producer))
+	require.False(t, r.Holds(640*mib, 0, Colleague))
+	require.True(t, DiskRoom(27*mib, 700*mib).Holds(640*mib, 0, Colleague))
+	require.False(t, DiskRoom(12*mib, 700*mib).Holds(640*mib, 0, Worker))
+	require.True(t, DiskRoom(11*mib, 700*mib).Holds(640*mib, 0, Worker))
+	require.False(t, DiskRoom(0, 700*mib).Holds(0, 0, Producer))
 	require.False(t, DiskRoom(100*mib, 700*mib).Tight())
+}
+
+func TestIdleMessagesCountOnce(t *testing.T) {
+	r := DiskRoom(10*mib, 700*mib)
+	for _, c := range []struct {
+		size, idle int64
+		held       bool
+	}{{mib, 0, true}, {mib, mib, false}, {2 * mib, mib, true}, {9 * mib, 9 * mib, false}, {11 * mib, 11 * mib, true}} {
+		require.Equal(t, c.held, r.Holds(c.size, c.idle, Producer), c)
+		require.Equal(t, c.held, c.size > r.Limit(c.size, c.idle), c)
+	}
 }
 
 func TestSingleQueueGetsTheWholeLimitOfMemory(t *testing.T) {
 	const limit = 64 * mib
-	require.False(t, MemoryRoom(limit, limit).Holds(limit, Producer))
-	require.True(t, MemoryRoom(limit, limit+1).Holds(limit+1, Producer))
-	require.InDelta(t, limit, MemoryRoom(limit, mib).Limit(mib), ownSizePart)
+	require.False(t, MemoryRoom(limit, limit).Holds(limit, 0, Producer))
+	require.True(t, MemoryRoom(limit, limit+1).Holds(limit+1, 0, Producer))
+	require.InDelta(t, limit, MemoryRoom(limit, mib).Limit(mib, 0), ownSizePart)
 	require.False(t, MemoryRoom(0, 1<<40).Tight())
 }
 
@@ -65,7 +76,7 @@ func TestBacklogIsHeldBeforeTheHeapIsFull(t *testing.T) {
 		s.Update(Usage{Messages: messages * mib, FreeDisk: plenty})
 		require.False(t, b.NoteHeap(live*mib, b.Memory))
 		_, memory := s.Rooms(0, MemoryRoom(128*mib, messages*mib))
-		return memory.Holds(messages*mib, who)
+		return memory.Holds(messages*mib, 0, who)
 	}
 	require.False(t, holds(128, 160, Producer))
 	require.True(t, holds(64, 175, Producer))

@@ -40,14 +40,17 @@ type rooms struct {
 // rule returns which queues are held for a kind of publisher.
 func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 	return func(b fsm.Backlog) api.Cause {
-		who := who
+		who, idle := who, b.Dead
+		if who != budget.Producer { // producers would fill the workers' reserve with delayed messages
+			idle = idle.Plus(b.Delayed)
+		}
 		if b.Replaces { // it is held only if it has grown into the reserve
 			who = max(who, budget.Colleague)
 		}
 		switch {
-		case r.disk.Holds(int64(b.Bytes), who), r.disk.HoldsLeak(b.LeakOf):
+		case r.disk.Holds(int64(b.Bytes), int64(idle.Bytes), who), r.disk.HoldsLeak(b.LeakOf):
 			return api.CauseDisk
-		case r.memory.Holds(int64(b.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
+		case r.memory.Holds(int64(b.Memory), int64(idle.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
 			return api.CauseMemory
 		}
 		return api.CauseNone
