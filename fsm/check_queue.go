@@ -63,6 +63,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if n := q.countForwarded(); n != q.forwarded {
 		return fmt.Errorf("queue %d: %d forwarded letters, %d counted", q.id, n, q.forwarded)
 	}
+	if sum := q.sumHistory(); sum != q.history {
+		return fmt.Errorf("queue %d: its histories take %+v, %+v counted", q.id, sum, q.history)
+	}
 	if n := q.ids.len(); n != found.messages {
 		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.id, n, found.messages)
 	}

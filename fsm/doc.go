@@ -77,6 +77,7 @@
 //	drops.go                                   how a message ends: by an ack, or for a counted reason
 //	timers.go                                  deadlines of all kinds
 //	memory.go                                  how much memory the messages take
+//	history.go                                 failed attempts, their memory and its bound
 //	purge.go                                   purges, with or without taken messages
 //	garbage.go                                 messages of purged and deleted queues are removed in pieces
 //	snapshot.go, snapshot_*.go, restore.go     the whole state as bytes, and back

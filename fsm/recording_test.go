@@ -66,8 +66,8 @@ func recordEntry(l *recorded.Log) func(*state, []byte) {
 			bounds = b
 			e.Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d move=%d due=%d reclaim=%d words=%d suspects=%d",
 				b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Move, b.Due, b.Collect, b.Words, b.Suspects)
-			e.Bounds += fmt.Sprintf(" takes=%d labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d",
-				b.Takes, b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled)
+			e.Bounds += fmt.Sprintf(" takes=%d labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d history=%d",
+				b.Takes, b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled, b.History)
 		}
 		l.Entries = append(l.Entries, e)
 	}

@@ -135,7 +135,7 @@ func withBounds(t *testing.T, b Bounds, settings []string) Bounds {
 		"held": &b.Held, "move": &b.Move, "due": &b.Due, "reclaim": &b.Collect, "words": &b.Words,
 		"exchanges": &b.Exchanges, "bindings": &b.Bindings, "exchange-bytes": &b.ExchangeBytes, "unbinds": &b.Unbinds,
 		"schedules": &b.Schedules, "schedule-bytes": &b.ScheduleBytes, "scheduled": &b.Scheduled,
-		"suspects": &b.Suspects, "labels": &b.Labels, "takes": &b.Takes,
+		"suspects": &b.Suspects, "labels": &b.Labels, "takes": &b.Takes, "history": &b.History,
 	}
 	for _, x := range settings {
 		name, value, _ := strings.Cut(x, "=")

@@ -106,6 +106,9 @@ func (v Version) KeepsOrigins() bool { return v >= 4 }
 // KeepsAttemptQueues reports whether the history of a moved message names the queues of its attempts.
 func (v Version) KeepsAttemptQueues() bool { return v >= 5 }
 
+// BoundsHistories reports whether the histories of failed attempts in a shard have a budget of memory.
+func (v Version) BoundsHistories() bool { return v >= 8 }
+
 // KeepsErrorEnds reports whether a long error loses its middle. Below version 4 it loses its end.
 func (v Version) KeepsErrorEnds() bool { return v >= 4 }
 

@@ -219,7 +219,7 @@ func (m *Model) retry(q *queue, msg *message, e ending) {
 	}
 	if wait > 0 {
 		msg.status, msg.at = retrying, m.clock.LeaseMillis+wait
-		if e.abandoned && q.dlq != nil && min(int(msg.attempts), len(msg.history)) >= 10 {
+		if e.abandoned && q.dlq != nil && min(msg.attempts, msg.forgotten+uint32(len(msg.history))) >= 10 {
 			q.lastSeq++
 			msg.seq = q.lastSeq
 			q.sortBySeq()

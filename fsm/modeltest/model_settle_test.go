@@ -212,6 +212,13 @@ func (m *Model) endLease(msg *message, e ending) {
 	}
 	q.failed += onlyIf(m.version >= 6 && (e.failed || e.outcome == downstream || e.destination == dead), uint64(1))
 	if e.recorded {
+		// The budget for details is none, or more than a test can use. The only long errors are single lines.
+		if m.version >= 8 && m.bounds.History == 0 {
+			if n := len(e.text); n > 256 {
+				e.text = e.text[:126] + "…" + e.text[n-126:]
+			}
+			attempt.Error, msg.history, msg.forgotten = e.text, nil, msg.forgotten+uint32(len(msg.history))
+		}
 		msg.record(attempt)
 	}
 	if e.failed && !e.uncounted {

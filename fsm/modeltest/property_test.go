@@ -114,6 +114,7 @@ func bounds(t *rapid.T) fsm.Bounds {
 		Suspects:  choose(t, "suspects", 1, 2, b.Suspects, b.Suspects),
 		Labels:    choose(t, "label bytes", 80, 150, b.Labels),
 		Takes:     choose(t, "takes", 2, b.Takes, b.Takes),
+		History:   choose(t, "history bytes", 0, b.History, b.History),
 		Words:     b.Words,
 		Move:      b.Move,
 		Due:       b.Due,

@@ -86,7 +86,7 @@ func (h *history) recorded(name string) recorded.Log {
 	b := h.bounds
 	l.Entries[0].Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d reclaim=%d suspects=%d takes=%d",
 		b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Collect, b.Suspects, b.Takes)
-	l.Entries[0].Bounds += fmt.Sprintf(" labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d",
-		b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled)
+	l.Entries[0].Bounds += fmt.Sprintf(" labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d history=%d",
+		b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled, b.History)
 	return l
 }

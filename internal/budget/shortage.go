@@ -35,10 +35,11 @@ func (x Shortage) String() string {
 
 // Usage is what a replica uses, in bytes.
 type Usage struct {
-	Messages int64 // memory of the messages beside their bodies
-	Bodies   int64 // bodies in memory
-	Stored   int64 // what the backlog needs on the disk
-	FreeDisk int64 // of the whole node, before its disk alarm
+	Messages  int64 // memory of the messages beside their bodies
+	Histories int64 // memory of their failed attempts, in addition
+	Bodies    int64 // bodies in memory
+	Stored    int64 // what the backlog needs on the disk
+	FreeDisk  int64 // of the whole node, before its disk alarm
 }
 
 // MessagesPart is the part of the memory limit that message bodies may take, and that messages may take
@@ -123,6 +124,7 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 	if left(begins, messages) <= 0 || (was&Backlog != 0 && room.Free == 0) {
 		is |= Backlog
 	}
+	room = room.LessHistories(max(0, room.Free-left(ends, func(u *Usage) int64 { return u.Messages + u.Histories })))
 	mark := limit
 	if was&Memory != 0 { // it lasts until an eighth is free again
 		mark -= limit / 8

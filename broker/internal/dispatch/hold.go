@@ -72,7 +72,9 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	used := d.overhead.bytes + int64(d.queue.messages+d.inFlight.messages)*d.overhead.each
-	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), budget.MemoryRoom(d.node.o.BacklogLimit, used))
+	alone := budget.MemoryRoom(d.node.o.BacklogLimit, used).LessHistories(d.overhead.histories)
+	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), alone)
+	r.memory.Used += d.overhead.histories // the backlogs of queues include them
 	r.heapShort = share.HeapShort()
 	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort) && d.alarms() == 0
 }
