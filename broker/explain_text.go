@@ -48,6 +48,8 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return "the queue is paused"
 	case api.ExplainRate:
 		return "the dispatch rate of the queue is reached"
+	case api.ExplainPaced:
+		return "the queue " + pacedText(uint32(y.Of))
 	case api.ExplainFull, api.ExplainReadyLimit:
 		return fmt.Sprintf("the queue is at its limit --%s with %s%s, and %s", y.Limit.Name, y.Limit.UsedText(), y.Note, y.Limit.Effect())
 	case api.ExplainLimit:

@@ -47,7 +47,7 @@ func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
 		all = slices.DeleteFunc(all, func(h dispatch.HeldQueue) bool {
 			now := s.Backlog(h.ID)
 			onDisk, inMemory := backlogUses(now, disk, memory)
-			return (!onDisk.High() && !inMemory.High() && now.LeakOf == 0) || !strings.HasPrefix(h.Name, prefix)
+			return (!onDisk.High() && !inMemory.High() && now.LeakOf == 0 && s.Failures(h.ID).PacedMillis == 0) || !strings.HasPrefix(h.Name, prefix)
 		})
 	})
 	return all[:min(len(all), most)]
@@ -174,7 +174,8 @@ type heldReport struct {
 	dispatch.HeldQueue
 	queue, letters api.QueueInfo
 	version        command.Version
-	mostlyLetters  bool // its dead letters take more room than its messages
+	mostlyLetters  bool   // its dead letters take more room than its messages
+	pacedMillis    uint32 // see fsm.Failures
 }
 
 func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport {
@@ -188,6 +189,7 @@ func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport 
 		if h.Cause == api.CauseMemory {
 			r.mostlyLetters = 2*dead.Memory > whole.Memory
 		}
+		r.pacedMillis = s.Failures(h.ID).PacedMillis
 	})
 	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
 	return r
@@ -216,11 +218,14 @@ func (r *heldReport) detail() string {
 	}
 	return fmt.Sprintf("It is too large for the %s that is left. It has %s (%s), %s (%s) and %s.", resource,
 		api.Count(messagesIn(&r.queue), "message"), bytesize.Bytes(r.queue.Bytes).Rounded(),
-		api.Count(messagesIn(&r.letters), "dead letter"), bytesize.Bytes(r.letters.Bytes).Rounded(), consumers)
+		api.Count(messagesIn(&r.letters), "dead letter"), bytesize.Bytes(r.letters.Bytes).Rounded(), consumers) + r.pacedDetail()
 }
 
 // remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
 func (r *heldReport) remedies() (all []api.Remedy) {
+	if r.pacedMillis != 0 {
+		return r.pacedRemedies()
+	}
 	_, more := r.resource()
 	if r.Backlog.LeakOf > 0 {
 		return []api.Remedy{{Text: "Repair the program that declares these queues. Let the policy key expires remove the unused ones, " +

@@ -228,6 +228,7 @@ var operations = []operation{
 	{kind: command.KindCopy, forward: leaderOnly},
 	{kind: command.KindScheduleTick, forward: leaderOnly},
 	{kind: command.KindProcessEnded, forward: leaderOnly},
+	{kind: command.KindPace, forward: leaderOnly},
 
 	// Frames without a command.
 	{op: transport.OpQuery, serve: serveQuery},

@@ -97,7 +97,7 @@ func (s *checker) checkThrottling(q *queue) error {
 		b.at > s.clock.LeaseMillis || b.due < 0) {
 		return fmt.Errorf("bucket %+v", *b)
 	}
-	return nil
+	return s.checkPace(q.pace)
 }
 
 // checkNothingDeliverable checks that no consumer could get a message that waits.

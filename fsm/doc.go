@@ -119,6 +119,7 @@
 //	take.go                                    leases of a user, which need no session
 //	breaker*.go, probe.go                      circuit breakers, and the messages that they let through
 //	throttle.go                                rate limits
+//	pace.go, deathsahead.go                    slow first deliveries while failures fill the memory
 //
 // The package is part of the server and no library for users: its names may change.
 package fsm

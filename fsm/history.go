@@ -153,10 +153,11 @@ func shortError(text string) string {
 type historySize struct {
 	memory  int64
 	details int64 // the part above a short history for each message
+	retried int64 // messages that have a history, and are not dead
 }
 
 func (a historySize) plus(n int64, b historySize) historySize {
-	return historySize{a.memory + n*b.memory, a.details + n*b.details}
+	return historySize{a.memory + n*b.memory, a.details + n*b.details, a.retried + n*b.retried}
 }
 
 // historySums has the sizes of all histories in a shard. It is derived.
@@ -193,10 +194,10 @@ func (m *more) size() historySize {
 	if m == nil {
 		return historySize{}
 	}
-	n := 0
+	n, retried := 0, int64(0)
 	histories, deaths := m.failures()
 	if len(m.history) > 0 && m.death == nil && m.origin == nil { // otherwise deathBytes has it
-		n = moreBytes
+		n, retried = moreBytes, 1
 	}
 	for _, history := range histories {
 		for i := range history {
@@ -208,7 +209,7 @@ func (m *more) size() historySize {
 			n += len(d.Error)
 		}
 	}
-	return historySize{int64(n), int64(max(0, n-shortHistoryBytes))}
+	return historySize{int64(n), int64(max(0, n-shortHistoryBytes)), retried}
 }
 
 // failures returns all places where a message keeps errors. Each may be nil.

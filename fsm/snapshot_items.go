@@ -49,6 +49,7 @@ func (f *frameWriter) queue(q *queue) bool {
 		b = wire.AppendBool(wire.AppendInt(wire.AppendUint(b, q.isolation.consumer), q.isolation.until), q.isolation.lapsed)
 	}
 	b = q.letterExpiry.append(b, f.version)
+	b = q.pace.append(b, f.version)
 	if f.version.SharesQueues() {
 		b = wire.AppendString(b, q.creator)
 	}
@@ -86,6 +87,7 @@ func (x *restorer) queue(c *wire.Cursor) error {
 		q.isolation.lapsed = c.Bool()
 	}
 	q.letterExpiry = readLetterExpiry(c, s.version)
+	x.pace(c, q)
 	if s.version.SharesQueues() {
 		q.creator = c.StringMax(api.MaxPrincipalBytes)
 	}

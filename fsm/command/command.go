@@ -73,6 +73,7 @@ const (
 	KindProcessEnded   Kind = 46
 	KindQueueChange    Kind = 47
 	KindPoliciesDone   Kind = 48
+	KindPace           Kind = 49
 )
 
 // table has, for each kind, its name in dumps of the log and a function that makes an empty command.
@@ -129,6 +130,7 @@ var table = [...]struct {
 	KindProcessEnded:   {"processended", func() Command { return new(ProcessEnded) }},
 	KindQueueChange:    {"queuechange", func() Command { return new(QueueChange) }},
 	KindPoliciesDone:   {"policiesdone", func() Command { return new(PoliciesDone) }},
+	KindPace:           {"pace", func() Command { return new(Pace) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

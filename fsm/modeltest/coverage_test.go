@@ -172,6 +172,7 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/1000)
 	}
 	line("command "+kinds[command.KindProcessEnded], c.kinds[command.KindProcessEnded], min(1, seenMin))
+	line("command "+kinds[command.KindPace], c.kinds[command.KindPace], min(1, seenMin))
 	for code := api.CodeOK; code <= api.CodeRefused; code++ {
 		name, events := codes[code]
 		ending, ends := answerCodes[code]

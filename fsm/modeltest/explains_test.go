@@ -51,7 +51,7 @@ func checkExplanations(m *Model, s fsm.State) error {
 // readyCauses are the causes that can hold back ready messages.
 var readyCauses = []string{api.ExplainPaused, api.ExplainNoConsumer, api.ExplainConsumersDetached, api.ExplainNoCredit, api.ExplainAloneWaits, api.ExplainAwaitsRetry,
 	api.ExplainAloneHeld, api.ExplainExclusiveWaits, api.ExplainGroupsBusy, api.ExplainGroupsBlocked, api.ExplainGroupsParked,
-	api.ExplainBreakerOpen, api.ExplainBreakerProbing, api.ExplainBreakerNeedsAcks, api.ExplainConsumerBreaker, api.ExplainRate}
+	api.ExplainBreakerOpen, api.ExplainBreakerProbing, api.ExplainBreakerNeedsAcks, api.ExplainConsumerBreaker, api.ExplainRate, api.ExplainPaced}
 
 // causes returns the causes of a queue, in the order of the explanation.
 func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
@@ -73,6 +73,7 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 		vacant = q.setAside()[0]
 	}
 	all.add(!q.hasToken() && (q.readyWithoutReservation() > 0 || vacant != nil), fsm.ExplainedCause{Kind: api.ExplainRate})
+	all.add(q.pace.due != 0 && q.readyWithoutReservation() > 0, fsm.ExplainedCause{Kind: api.ExplainPaced, Of: uint64(q.pace.every)})
 	q.orderCauses(&all)
 	_, successors := q.countJobs()
 	all.some(api.ExplainScheduled, q.count(scheduled)-successors)

@@ -163,6 +163,9 @@ func (g *generator) again(t *rapid.T, c Command) Command {
 }
 
 func (g *generator) newCommand(t *rapid.T) Command {
+	if g.m.version >= 8 && percent(t, "pace") == 50 {
+		return g.pace(t)
+	}
 	if g.outage && percent(t, "about the outage") < 97 {
 		return g.outageCommand(t)
 	}

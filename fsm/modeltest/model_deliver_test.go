@@ -104,6 +104,7 @@ func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 		q.taken += onlyIf(m.version >= 5 && c.taker.User != "", uint64(1))
 	}
 	q.takeToken()
+	q.spendPace(msg)
 	msg.attempts++
 	msg.reservedFor, msg.aside = nil, false
 	msg.subqueue.last = c

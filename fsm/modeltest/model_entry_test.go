@@ -138,6 +138,8 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		return m.detachNode(x.Node, false)
 	case *command.ProcessEnded:
 		return m.endProcess(x.Process)
+	case *command.Pace:
+		return m.setPace(x)
 	case *command.Open:
 		return m.open(x)
 	case *command.Attach:

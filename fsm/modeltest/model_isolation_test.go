@@ -47,7 +47,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			m.reserveForSuspects(q)
 		}
 		switch msg := m.preferTakenGroup(q, q.nextMessage()); {
-		case msg == nil, len(q.available) == 0, m.hasExpired(msg):
+		case msg == nil, len(q.available) == 0, m.hasExpired(msg), q.awaitsPace(msg):
 		case !q.mustIsolate(msg):
 			if c := q.nextConsumer(msg); c != nil {
 				if c.isTake() && m.version >= 4 {

@@ -45,7 +45,7 @@ func (m *Model) take(x *command.Take, run runner) Outcome {
 	o.Value = uint64(api.TookAll)
 	q := c.queue
 	q.fillBucket(m.clock.LeaseMillis)
-	if q.nextMessage() != nil && !q.settings.Exclusive && !q.paused && q.breaker.allows() && q.hasToken() {
+	if q.nextMessage() != nil && !q.settings.Exclusive && !q.paused && q.breaker.allows() && q.hasToken() && !q.awaitsPace(q.nextMessage()) {
 		o.Value = uint64(api.TookPart)
 	}
 	o.Value += 4 * q.count(ready)

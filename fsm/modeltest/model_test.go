@@ -157,6 +157,7 @@ type queue struct {
 	breaker          *breaker
 	requeuedTokens   []uint64 // tokens of leases that an operator ended
 	bucket           bucket
+	pace             pace
 	window           dedupWindow
 	subscription     *subscription // nil for a plain queue
 	hasShortfall     bool          // an eviction shortfall was found in this entry

@@ -93,6 +93,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 		}
 		await(q.nextToken(m.clock.LeaseMillis))
 		await(q.reservation.until)
+		await(q.pace.due)
 		due = earlier(due, q.lifetime.endsAt)
 		if q.overfull() {
 			due = max(1, m.clock.LeaseMillis)

@@ -4,6 +4,7 @@
 // In each cell, every node stays within its limit, a small neighbour is served unless stored messages
 // fill the node, and all goes on afterwards without a restart. Two rows have ordinary clients that resemble
 // harmful ones: workers that are busy for 20 s, and publishers that connect for one message during an alarm.
+// In baddeploy_test.go, workers fail a million waiting jobs until the leader paces their queue.
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
 //

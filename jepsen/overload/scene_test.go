@@ -58,7 +58,7 @@ func newScene(t *testing.T, binary string, c cell) *scene {
 	if c.via == "follower" {
 		o.Nodes = 3
 	}
-	s := startScene(t, o, patience)
+	s := startScene(t, o, max(patience, c.overload.patience))
 	s.protocol = c.protocol
 	s.awaitVersion(3)
 	return s

@@ -22,6 +22,8 @@ type overload struct {
 	fills bool   // stored messages may fill the node, which then refuses the neighbour too
 	alarm bool   // the node has a backlog, and a disk alarm that does not end
 	only  string // a part of the names of its cells; "": all
+
+	patience time.Duration // for its load; 0: the usual one
 }
 
 var overloads = []overload{

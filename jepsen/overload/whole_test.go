@@ -11,7 +11,7 @@ import (
 // A cell has a name like TestOverloads/follower/stall/amqp.
 func TestOverloads(t *testing.T) {
 	binary := nodestest.Binary(t)
-	for _, c := range table() {
+	for _, c := range append(table(), badDeploys()...) {
 		t.Run(c.name(), func(t *testing.T) { c.run(t, binary) })
 	}
 }

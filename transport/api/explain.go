@@ -21,6 +21,7 @@ const (
 	ExplainBreakerNeedsAcks  = "breaker_needs_acks" // only consumers without acks have credit, and they get no probe messages
 	ExplainConsumerBreaker   = "consumer_breaker"   // consumers that keep failing get only probe messages
 	ExplainRate              = "rate"
+	ExplainPaced             = "paced"        // first deliveries are slow, because failures fill the memory
 	ExplainTenantsBusy       = "tenants_busy" // tenants have as many leased messages as they may
 	ExplainScheduled         = "scheduled"
 	ExplainRetrying          = "retrying"

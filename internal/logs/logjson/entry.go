@@ -93,6 +93,7 @@ type Command struct {
 	NoRetry        bool               `json:"no_retry,omitempty"` // request
 	Taken          []uint64           `json:"taken,omitempty"`    // request: numbers of earlier requests that are answered
 	WithinMillis   uint32             `json:"within,omitempty"`   // request: time until its deadline
+	EveryMillis    uint32             `json:"every,omitempty"`    // pace
 	Polled         bool               `json:"polled,omitempty"`   // request: a worker polls its queue
 	Version        uint16             `json:"version,omitempty"`  // version: new machine version
 
