@@ -78,8 +78,10 @@ func (s *Settlement) check(c *Conn) *Error {
 	case s.op == "":
 		return errorf(api.CodeInvalid, "settle", "", "the Settlement is empty: make it with a method of Handle")
 	}
-	// The Conn's own ID is zero until a node has named one. There is nothing to compare then.
-	if own := c.router.clusterID(); own != [16]byte{} && clusterTagOf(own) != s.cluster {
+	// A node that is still joining greets its clients with a zero ID. This Conn, or the one that took the
+	// message, may be such a client. There is nothing to compare then.
+	var unknown clusterTag
+	if own := clusterTagOf(c.router.clusterID()); own != unknown && s.cluster != unknown && own != s.cluster {
 		return errorf(api.CodeInvalid, s.op, "", "the handle is of another cluster")
 	}
 	return nil

@@ -183,6 +183,28 @@ func TestSettleSendsEachHandleToItsShard(t *testing.T) {
 	})
 }
 
+// A new node greets its first clients before it knows the ID of its cluster, and they stay connected.
+func TestHandleFromANodeThatWasJoiningIsValidAtEveryNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		joining := newFakeCluster(t, "n1")
+		joining.onTake(func(fc *fakeConn, stream uint32, m transport.Take, _ int) {
+			fc.answer(stream, tookAll)
+			fc.send(transport.OpEvents, 0, takeEvents(m, true, 1))
+		})
+		early := joining.connect()
+		defer early.Close()
+		taken, _, err := early.takeOnce(t.Context(), "q", &TakeOptions{Max: 1})
+		require.NoError(t, err)
+
+		member, _ := withBilling(t)
+		conn := member.connect()
+		defer conn.Close()
+		errs, err := conn.Settle(t.Context(), taken[0].Handle.Ack())
+		require.NoError(t, err)
+		require.NoError(t, errs[0])
+	})
+}
+
 func TestSettleWithoutAnAnswerFailsAsAWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
