@@ -85,6 +85,9 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		ch.confirms = true
 		ch.conn.mustRead.Store(true)
 	}
+	if (ch.confirms || ch.transacts || mayHold(m)) && !ch.conn.endsAtLoss.Swap(true) {
+		ch.conn.changes.notify()
+	}
 	c := command{method: m, size: len(f.Payload)}
 	ch.noteMethod(&c, f.Payload)
 	ch.submit(c)

@@ -68,11 +68,15 @@ type connection struct {
 	transacts atomic.Bool // a channel has asked for transactions
 	mustRead  atomic.Bool // a channel has asked for those, for confirms or for messages
 
+	// endsAtLoss is set if others may wait for the client's messages or exclusive queues, or if the client would
+	// repeat its unconfirmed publishes. Any other client takes its publishes for done, so they outlive its socket.
+	endsAtLoss atomic.Bool
+
 	saidGoodbye atomic.Bool     // the client can read why the connection ends
 	deaf        <-chan struct{} // closed at the first publish after that, unless the client must read
 	markDeaf    context.CancelFunc
 
-	changes gate         // of queued, blocked and the owed commands
+	changes gate         // of queued, blocked, endsAtLoss and the owed commands
 	queued  atomic.Int64 // bytes of the commands that wait in channels
 	owed    atomic.Int32 // owed commands that have not run yet: see repeats.go
 	blocked atomic.Bool  // by the broker
@@ -174,9 +178,15 @@ func (c *connection) write() {
 		defer ticker.Stop()
 		ticks = ticker.C
 	}
-	if c.out.run(c.nc, ticks) != nil {
-		c.lose()
+	if c.out.run(c.nc, ticks) == nil {
+		return
 	}
+	if !c.endsAtLoss.Load() { // the socket may still have publishes, so the reader goes on to its end
+		c.lost.Store(true)
+		c.out.skipUnwritten()
+		c.changes.await(c.ending, c.endsAtLoss.Load)
+	}
+	c.lose()
 }
 
 func (c *connection) isEnding() bool {
@@ -226,10 +236,28 @@ func (c *connection) limitClosing() {
 		if c.failure.Load() == nil {
 			c.awaitOwed()
 		}
-		defer time.AfterFunc(workTimeout, c.stopWork).Stop()
-		defer time.AfterFunc(cleanupTimeout, c.giveUp).Stop()
+		c.awaitWork()
+		c.stopWork()
+		defer time.AfterFunc(cleanupTimeout-workTimeout, c.giveUp).Stop()
 		<-c.cleanup.Done()
 	case <-c.cleanup.Done():
+	}
+}
+
+// awaitWork waits for workTimeout. For a publisher that has left, the time begins again while it is blocked, unless
+// it is displaced.
+func (c *connection) awaitWork() {
+	for {
+		wasBlocked := c.blocked.Load()
+		select {
+		case <-time.After(workTimeout):
+		case <-c.cleanup.Done():
+			return
+		}
+		mayWait := !c.endsAtLoss.Load() && c.failure.Load() == nil && c.shared.Context.Err() == nil
+		if !mayWait || (!wasBlocked && !c.blocked.Load()) {
+			return
+		}
 	}
 }
 

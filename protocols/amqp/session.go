@@ -199,14 +199,20 @@ func (c classes) Declare(ctx context.Context, m frame.Method) (frame.Method, err
 }
 
 func (c classes) noteHolds(m frame.Method) {
+	if mayHold(m) {
+		c.holds.Store(true)
+	}
+}
+
+// mayHold reports whether a method asks for messages or a queue that the end of the session must free.
+func mayHold(m frame.Method) bool {
 	switch m := m.(type) {
 	case *frame.BasicConsume, *frame.BasicGet:
-		c.holds.Store(true)
+		return true
 	case *frame.QueueDeclare:
-		if m.Exclusive {
-			c.holds.Store(true)
-		}
+		return m.Exclusive
 	}
+	return false
 }
 
 func (c classes) Handle(ctx context.Context, m frame.Method) error {

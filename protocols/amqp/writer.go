@@ -217,6 +217,14 @@ func (w *writer) discard() {
 	w.next, w.bodies = nil, nil
 }
 
+// skipUnwritten ends all waits for frames after run has failed. It does not call their callbacks.
+func (w *writer) skipUnwritten() {
+	sent := w.sent.Load()
+	w.written.Store(sent)
+	w.reported.Store(sent)
+	w.progress.notify()
+}
+
 // unsignal may only precede take.
 func (w *writer) unsignal() {
 	select {
