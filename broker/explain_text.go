@@ -123,7 +123,8 @@ func waitingText(y *fsm.ExplainedCause) string {
 	case api.ExplainGroupsParked:
 		return api.Count(y.Count, "message group") + " parked until resumed with ferry group resume"
 	case api.ExplainTenantsBusy:
-		return fmt.Sprintf("%s must wait at the limit of %s (--tenant-max-leased); the first is %q",
+		return fmt.Sprintf("%s must wait at the limit of %s (--tenant-max-leased); the first is %q. "+
+			"Celery tasks that wait for a countdown and hidden SQS messages are leased too",
 			api.Count(y.Count, "tenant"), api.Count(y.Of, "leased message"), y.Name)
 	case api.ExplainTaken:
 		return "messages are held by " + api.Count(y.Count, "take") + " until they are settled or their leases run out; the oldest is a " + y.Taker.Text()

@@ -82,7 +82,7 @@ func TestASlowTenantLeavesWorkersForTheOthers(t *testing.T) {
 		assert.False(t, got, "a get passes the limit")
 		why, err := n.Conn.Explain(t.Context(), name)
 		require.NoError(t, err)
-		assert.Contains(t, fmt.Sprint(why), `1 tenant must wait at the limit of 2 leased messages (--tenant-max-leased); the first is "slow"`)
+		assert.Contains(t, fmt.Sprint(why), `1 tenant must wait at the limit of 2 leased messages (--tenant-max-leased); the first is "slow". Celery tasks that wait`)
 	}
 }
 
