@@ -95,7 +95,10 @@ func (s *view) NoteQueueLimits(all *limit.Uses, first uint64, count int) (next u
 
 // queueUses reports the use of a queue's limits, apart from those of its length.
 func (s *view) queueUses(q *queue, report func(k limit.Kind, used, most int)) {
-	groups, tenants := q.subqueueCounts(nil)
+	groups, tenants := s.subqueueCounts(q, nil)
+	if s.sharesTurns(q) {
+		tenants = 0 // the limit refuses no message
+	}
 	report(limit.Dedup, q.window.len(), int(q.settings.DedupCapacity))
 	report(limit.Groups, groups, s.bounds.Groups)
 	report(limit.Tenants, tenants, s.bounds.Tenants)
@@ -148,5 +151,5 @@ func (e *explainer) reachedLimits() {
 		t, _ := e.s.topics.Get(sub.topic)
 		add(limit.Dedup, t.window.len(), int(t.settings.DedupCapacity), t.name)
 	}
-	add(limit.Takes, e.s.takes, e.s.bounds.Takes, "")
+	add(limit.Takes, e.s.takes, e.s.takesLimit(e.q), "")
 }

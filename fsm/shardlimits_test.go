@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -78,4 +79,23 @@ func TestRequestsPrefetchAndLabelsAreReportedAtTheirLimits(t *testing.T) {
 	}
 	require.True(t, all[limit.LabelBytes].Reached())
 	require.Equal(t, "longer", all[limit.LabelBytes].By)
+}
+
+func TestQueuesWithFewTakesShareAReserve(t *testing.T) {
+	for version, want := range map[command.Version][]int{7: {40, 0}, 8: {40, 2, 2, 2, 1, 1, 1, 1, 0}} {
+		d := newDriver(t)
+		d.s.version, d.s.bounds.Takes = version, 40
+		for i, takes := range want {
+			name := fmt.Sprint("q", i)
+			d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: name})
+			d.publish(name, 50)
+			for n := range takes + 1 {
+				why, _ := d.s.Explain(name, 0)
+				explained := slices.ContainsFunc(why.Reasons, func(y ExplainedCause) bool { return y.Reached == limit.Takes })
+				code := d.code(&command.Take{OpHeader: d.op(), Consumer: 1, Queue: name, QueueLease: true})
+				require.Equal(t, n == takes, code == api.CodeBusy, "version %d, take %d of %s", version, n, name)
+				require.Equal(t, n == takes, explained)
+			}
+		}
+	}
 }

@@ -224,7 +224,7 @@ func (x *restorer) subqueue(c *wire.Cursor) error {
 	if err != nil {
 		return err
 	}
-	l := &subqueue{gen: x.s.gen, number: uint32(c.UintMax(api.MaxGroups)), priority: c.Uint8(), tenant: c.String(), group: c.String(),
+	l := &subqueue{gen: x.s.gen, number: uint32(c.UintMax(subqueuesMax)), priority: c.Uint8(), tenant: c.String(), group: c.String(),
 		given: c.Uint32(), last: readCounter(c), parked: c.Bool(), deadLettering: c.Bool()}
 	if last, _, _ := q.subqueues.all.Max(); last >= l.number { // also refuses 0, which stands for no subqueue
 		return fmt.Errorf("subqueue %d of queue %d after %d", l.number, q.id, last)

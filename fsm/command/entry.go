@@ -229,6 +229,13 @@ func (v Version) ProbesOften() bool { return v >= 7 }
 // ProbesAllTenants reports whether a probe can be a message of a tenant whose turn it is not.
 func (v Version) ProbesAllTenants() bool { return v >= 7 }
 
+// SharesTurns reports whether the tenants beyond a queue's limit share one turn instead of being refused, and
+// whether only message groups count for the limit of groups.
+func (v Version) SharesTurns() bool { return v >= 8 }
+
+// ReservesTakes reports whether a queue with few takes may exceed the limit of its shard.
+func (v Version) ReservesTakes() bool { return v >= 8 }
+
 // MovesFailedGroups reports whether a message group goes to the next consumer in turn after a failure.
 func (v Version) MovesFailedGroups() bool { return v >= 6 }
 

@@ -107,17 +107,19 @@ func (m *Model) reachedLimits(q *queue) (all reasons) {
 	}
 	groups := 0
 	for _, l := range q.countedSubqueues() {
-		if !l.isDefault() {
+		if m.countsAsGroup(l) {
 			groups++
 		}
 	}
 	add(len(q.window.entries), int(q.settings.DedupCapacity))
 	add(groups, m.bounds.Groups)
-	add(len(q.tenants()), m.bounds.Tenants)
+	if m.version < 8 {
+		add(len(q.tenants()), m.bounds.Tenants)
+	}
 	if sub := q.subscription; sub != nil {
 		add(len(sub.topic.window.entries), int(sub.topic.settings.DedupCapacity))
 	}
-	add(len(m.takeList()), m.bounds.Takes)
+	add(len(m.takeList()), m.takesLimit(q))
 	return all
 }
 

@@ -78,7 +78,7 @@ func (m *Model) newPair(name string, s api.QueueSettings) *queue {
 func (m *Model) newQueue(name string, s api.QueueSettings) *queue {
 	m.lastID++
 	q := &queue{name: name, id: m.lastID, settings: s, passedOver: map[string]int32{}, weights: map[string]uint32{}}
-	q.limitsIsolation, q.version = m.version >= 3, &m.version
+	q.limitsIsolation, q.version, q.tenantsMax = m.version >= 3, &m.version, m.bounds.Tenants
 	m.setBreaker(q)
 	q.fullBucket(m.clock.LeaseMillis)
 	m.queues[name], m.queuesByID[m.lastID] = q, q

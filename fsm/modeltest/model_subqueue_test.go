@@ -38,6 +38,10 @@ func (q *queue) subqueueKey(d Draft) subqueue {
 // subqueueOf returns the subqueue of a message. It creates a missing one.
 func (q *queue) subqueueOf(d Draft) *subqueue {
 	want := q.subqueueKey(d)
+	if known := q.tenantsOf(q.subqueues); *q.version >= 8 && !known[want.tenant] && len(known) >= q.tenantsMax {
+		d.Tenant = ""
+		want = q.subqueueKey(d)
+	}
 	if q.attemptSubqueues != nil {
 		q.newTenants = append(q.newTenants, want.tenant)
 	}
@@ -61,7 +65,7 @@ func (m *Model) subqueueCause(q *queue, d Draft) api.Cause {
 	count, has := 0, false
 	for _, l := range q.countedSubqueues() {
 		has = has || l.sameKey(&want)
-		if !l.isDefault() {
+		if m.countsAsGroup(l) {
 			count++
 		}
 	}
@@ -69,12 +73,16 @@ func (m *Model) subqueueCause(q *queue, d Draft) api.Cause {
 	switch {
 	case q.dlq == nil, want.isDefault():
 		return api.CauseNone
-	case !has && count >= m.bounds.Groups:
+	case !has && m.countsAsGroup(&want) && count >= m.bounds.Groups:
 		return api.CauseGroups
-	case want.tenant != "" && !known[want.tenant] && len(known) >= m.bounds.Tenants:
+	case m.version < 8 && want.tenant != "" && !known[want.tenant] && len(known) >= m.bounds.Tenants:
 		return api.CauseTenants
 	}
 	return api.CauseNone
+}
+
+func (m *Model) countsAsGroup(l *subqueue) bool {
+	return l.group != "" || (m.version < 8 && !l.isDefault())
 }
 
 // countedSubqueues returns the subqueues that count for the limits. In an operation that is
@@ -98,8 +106,13 @@ func (l *subqueue) isDefault() bool { return l.plain }
 
 // tenants returns the tenants of a fair queue that have messages or a weight.
 func (q *queue) tenants() map[string]bool {
+	return q.tenantsOf(q.countedSubqueues(), q.newTenants...)
+}
+
+// tenantsOf returns the tenants of some subqueues, those with a weight, and more.
+func (q *queue) tenantsOf(subqueues []*subqueue, more ...string) map[string]bool {
 	known := map[string]bool{}
-	for _, l := range q.countedSubqueues() {
+	for _, l := range subqueues {
 		known[l.tenant] = true
 	}
 	for name, weight := range q.weights {
@@ -107,7 +120,7 @@ func (q *queue) tenants() map[string]bool {
 			known[name] = true
 		}
 	}
-	for _, name := range q.newTenants {
+	for _, name := range more {
 		known[name] = true
 	}
 	delete(known, "")

@@ -52,6 +52,14 @@ func (m *Model) take(x *command.Take, run runner) Outcome {
 	return o
 }
 
+// takesLimit returns how many takes the shard may have for a queue, with its part of the reserve.
+func (m *Model) takesLimit(q *queue) int {
+	if reserve := max(1, m.bounds.Takes/4); m.version >= 8 && 4*len(q.takes) < reserve {
+		return m.bounds.Takes + reserve - 4*len(q.takes)
+	}
+	return m.bounds.Takes
+}
+
 // startTake makes the take and delivers from its queue. The value of the outcome is its serial.
 func (m *Model) startTake(x *command.Take) Outcome {
 	q := m.queues[x.Queue]
@@ -62,7 +70,7 @@ func (m *Model) startTake(x *command.Take) Outcome {
 		return answer(api.CodeInvalid)
 	case q == nil:
 		return answer(api.CodeNotFound)
-	case len(m.takeList()) >= m.bounds.Takes:
+	case len(m.takeList()) >= m.takesLimit(q):
 		return busy(api.CauseSessions)
 	case !affords(&m.work.held, 1, m.bounds.Held):
 		return busy(api.CauseEntry)

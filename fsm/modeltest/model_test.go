@@ -150,7 +150,8 @@ type queue struct {
 	limitsIsolation  bool             // the machine version is 3 or later
 	version          *command.Version // of the model
 	reservation      reservation
-	active           *consumer        // of an exclusive queue
+	active           *consumer // of an exclusive queue
+	tenantsMax       int
 	passedOver       map[string]int32 // by tenant: deliveries since one of a lower priority
 	ring             []*turn          // tenants of a fair queue, in turn
 	weights          map[string]uint32
