@@ -96,7 +96,7 @@ type BrowsedMessage struct {
 	LeaseUntil time.Time
 
 	Death     *Death    // of a dead letter, also a forwarded one, or of a parked message
-	History   []Attempt // the last 16 failed attempts that Death does not have, oldest first
+	History   []Attempt // up to 16 last failed attempts that Death does not have, oldest first
 	Forgotten int       // number of attempts before those
 	Copied    bool      // its dead-letter exchange has also routed it to other queues
 

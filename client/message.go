@@ -163,7 +163,7 @@ type Death struct {
 	Failures int
 	Error    string // of the last attempt
 	At       time.Time
-	// History has the last 16 failed attempts, oldest first. Forgotten is the number of
+	// History has up to 16 last failed attempts, oldest first. Forgotten is the number of
 	// earlier ones.
 	History   []Attempt
 	Forgotten int

@@ -56,21 +56,24 @@ const (
 	WarnSize       = "size"       // messages above 1 MiB delay their shard
 )
 
-// Sizes in a node, as in docs/guides/choosing.md.
+// Sizes in a node, as in docs/operations/storage.md.
 const (
 	nodeMemory    = 512 << 20
 	memoryLog     = 128 << 20 // the most that the log of a memory shard holds
 	nodeDisk      = 1 << 30
-	memoryFactor  = 2.5     // publishes are refused when messages need half of the memory limit, which is 80 % of the memory
-	diskFactor    = 1.5     // of segments with acked messages
-	sizeFactor    = 80      // the default of --message-max is a sixty-fourth of the memory limit
-	waitingBytes  = 12      // in memory, of a waiting message
-	timedBytes    = 120     // of one that is leased, expires or waits for a retry
-	deadBytes     = 230     // of a dead letter
-	groupBytes    = 730     // of a message group with messages
-	dedupBytes    = 150     // of a deduplication ID
-	diskBytes     = 30      // on disk, beside the message
-	simulated     = 200_000 // messages
+	memoryFactor  = 2.5      // publishes are refused when messages need half of the memory limit, which is 80 % of the memory
+	diskFactor    = 1.5      // of segments with acked messages
+	sizeFactor    = 80       // the default of --message-max is a sixty-fourth of the memory limit
+	waitingBytes  = 12       // in memory, of a waiting message
+	timedBytes    = 120      // of one that is leased or expires
+	retryBytes    = 510      // of one that waits for a retry, with a short history
+	deadBytes     = 620      // of a dead letter with a short history
+	detailBytes   = 10_400   // in addition, for ten attempts with stack traces
+	detailsMax    = 24 << 20 // of these in a shard
+	groupBytes    = 730      // of a message group with messages
+	dedupBytes    = 150      // of a deduplication ID
+	diskBytes     = 30       // on disk, beside the message
+	simulated     = 200_000  // messages
 	simulatedSeed = 1
 )
 
@@ -92,13 +95,16 @@ func (s *Setup) Forecast() Forecast {
 	if messages == 0 {
 		messages = float64(f.Backlog.Most)
 	}
-	each := float64(waitingBytes)
-	if s.Settings.TTL > 0 || (n.DownstreamAway > 0 && !s.Settings.Breaker) {
+	dead := min(float64(s.Settings.DLQMessages), n.Rate*n.Rejected*deadFor.Seconds())
+	each, failed := float64(waitingBytes), dead
+	if n.DownstreamAway > 0 && !s.Settings.Breaker {
+		each, failed = retryBytes, dead+messages
+	} else if s.Settings.TTL > 0 {
 		each = timedBytes
 	}
-	dead := min(float64(s.Settings.DLQMessages), n.Rate*n.Rejected*deadFor.Seconds())
+	details := min(failed*detailBytes, detailsMax)
 	groups := min(float64(n.Groups), messages)
-	f.Memory = nodeMemory + whole(memoryFactor*(messages*each+dead*deadBytes+groups*groupBytes+float64(s.Settings.DedupCapacity)*dedupBytes))
+	f.Memory = nodeMemory + whole(memoryFactor*(messages*each+dead*deadBytes+details+groups*groupBytes+float64(s.Settings.DedupCapacity)*dedupBytes))
 	if s.Settings.Durability == client.DurabilityMemory {
 		f.Memory += memoryLog
 	}

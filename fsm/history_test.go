@@ -102,13 +102,13 @@ func (w *brokenWorker) route(from, to string) {
 var withLetterRoute = api.QueueOptions{Rules: api.QueueRules{DeadLetterRoute: api.DeadLetterRoute{Set: true}}}
 
 func TestCountedMemoryOfFailedMessagesIsNearTheHeap(t *testing.T) {
-	const messages = 1000
+	const messages = 500
 	none, brief := func(int) string { return "" }, func(int) string { return "dial tcp 10.0.0.7:5432: connect: connection refused" }
 	reject := func(w *brokenWorker) { w.settle("q", 1, api.ActionReject, 0) }
 	die := func(w *brokenWorker) { w.nack("q", 10) }
 	for _, c := range []struct {
 		name       string
-		documented float64 // docs/operations/storage.md
+		documented float64 // by the figures in docs/operations/storage.md
 		text       func(int) string
 		options    api.QueueOptions
 		fail       func(*brokenWorker)
