@@ -114,6 +114,15 @@ func TestCountedMemoryOfFailedMessagesIsNearTheHeap(t *testing.T) {
 		fail       func(*brokenWorker)
 	}{
 		{"one nack", 250, none, api.QueueOptions{}, func(w *brokenWorker) { w.nack("q", 1) }},
+		{"hidden by a failed SQS worker", 760, none, api.QueueOptions{}, func(w *brokenWorker) {
+			for range messages / 100 {
+				var takes []command.Command
+				for range 100 {
+					takes = append(takes, &command.Take{OpHeader: w.op(), Queue: "q", MaxMessages: 1, QueueLease: true})
+				}
+				w.do(takes...)
+			}
+		}},
 		{"reject", 370, none, api.QueueOptions{}, reject},
 		{"reject with a trace", 1370, stackTrace, api.QueueOptions{}, reject},
 		{"ten nacks", 1500, brief, api.QueueOptions{}, die},
@@ -133,6 +142,7 @@ func TestCountedMemoryOfFailedMessagesIsNearTheHeap(t *testing.T) {
 			w.create("to", 0, api.QueueOptions{})
 			w.create("q", messages, c.options)
 			c.fail(w)
+			require.Equal(t, w.s.MessageMemory()+w.s.HistoryMemory(), w.s.backlogOf(w.stored("q")).Memory+w.s.backlogOf(w.stored("to")).Memory)
 			states := []*state{w.s, copyOf(t, w.s)}
 			w.s = nil
 			for i, when := range []string{"before a snapshot", "after its load"} {
