@@ -142,6 +142,10 @@ func (b *Broker) connect(sh *shard) {
 		Hosts: func(ctx context.Context, sessions map[string][]api.SessionID) map[api.SessionID]string {
 			return b.queries.hostsOf(ctx, sh, sessions)
 		},
+		LetterAdvice: func(s fsm.View, queue string) string {
+			logged, _ := letterAdvice(s, sh, queue)
+			return logged
+		},
 		PrepareAmend: sh.prepareAmend,
 		QueueRoom:    func() command.QueueRoom { return b.queueRoom(sh) },
 		Polled:       sh.watches.HasResponder,

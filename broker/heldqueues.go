@@ -58,7 +58,11 @@ func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
 	if rep := b.replicas.get(group); rep != nil {
 		for _, h := range largestHeld(rep.shard, "", heldListed) {
 			r := readHeld(b.ctx, rep.shard, h)
-			all = append(all, api.HeldQueue{Name: h.Name, AMQPName: r.queue.AMQPName, Detail: r.detail(), Remedies: r.remedies(), Cause: h.Cause})
+			detail := r.detail()
+			if r.noRoute != "" && r.version >= versionHidesRoute { // an explanation has this as a reason of its own
+				detail += " " + r.noRoute
+			}
+			all = append(all, api.HeldQueue{Name: h.Name, AMQPName: r.queue.AMQPName, Detail: detail, Remedies: r.remedies(), Cause: h.Cause})
 			if h.Backlog.LeakOf > 0 { // these are last, and one example is enough
 				break
 			}
@@ -71,6 +75,9 @@ func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
 func (r rights) hideHeld(c *transport.ClusterInfo) {
 	isHidden := func(h api.HeldQueue) bool { return r.shown(h.Name) == hiddenName }
 	for i, g := range c.Groups {
+		for j, h := range g.Held {
+			g.Held[j].Detail = r.hideRoute(h.Detail)
+		}
 		if first := slices.IndexFunc(g.Held, isHidden); first >= 0 {
 			hidden := api.HeldQueue{Name: hiddenName, Cause: g.Held[first].Cause}
 			c.Groups[i].Held = append(slices.DeleteFunc(g.Held, isHidden), hidden)
@@ -88,8 +95,12 @@ func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transp
 		own := sourcesOf(s, queue)
 		for _, h := range all[:min(len(all), heldListed)] {
 			if h.Name != queue && slices.ContainsFunc(sourcesOf(s, h.Name), func(x source) bool { return slices.Contains(own, x) }) {
+				advice := "consume that queue, or give it a length limit"
+				if s.Backlog(h.ID).MostlyDead(h.Cause) {
+					advice = "most of that queue is dead letters, and ferry explain prints its remedies"
+				}
 				reasons = append(reasons, transport.ExplainReason{Kind: api.ExplainSiblingHeld, Name: h.Name,
-					Text: "messages wait at their publishers if they also go to the held queue " + h.Name + ": consume that queue, or give it a length limit"})
+					Text: "messages wait at their publishers if they also go to the held queue " + h.Name + ": " + advice})
 			}
 		}
 	})
@@ -141,18 +152,21 @@ func sourcesOf(s fsm.View, queue string) (all []source) {
 }
 
 // noteBacklogs notes how near a page of queues is to being held. It returns the ID of the next queue, or 0.
-func noteBacklogs(all *limit.Uses, s fsm.View, first uint64, disk, memory budget.Room) (next uint64) {
+func noteBacklogs(all *limit.Uses, s fsm.View, sh *shard, first uint64, disk, memory budget.Room) (next uint64) {
 	page, last := s.QueueLoads(nil, first-1, queuesAtOnce)
 	for _, q := range page {
-		if !strings.HasSuffix(q.Name, api.DeadLetterSuffix) { // it counts for its queue
-			onDisk, inMemory := backlogUses(s.Backlog(q.ID), disk, memory)
-			if onDisk.Used >= disk.Reserve/smallPart {
-				limit.Note(all, limit.BacklogDisk, onDisk.Used, onDisk.Max, q.Name)
-			}
-			if inMemory.Used >= memory.Reserve/smallPart {
-				limit.Note(all, limit.BacklogMemory, inMemory.Used, inMemory.Max, q.Name)
+		if strings.HasSuffix(q.Name, api.DeadLetterSuffix) { // it counts for its queue
+			continue
+		}
+		b := s.Backlog(q.ID)
+		note := func(k limit.Kind, cause api.Cause, u limit.Use, r budget.Room) {
+			if u.Used >= r.Reserve/smallPart && limit.Note(all, k, u.Used, u.Max, q.Name) && u.High() && b.MostlyDead(cause) {
+				all[k].LoggedRemedy, all[k].Remedy = letterAdvice(s, sh, q.Name)
 			}
 		}
+		onDisk, inMemory := backlogUses(b, disk, memory)
+		note(limit.BacklogDisk, api.CauseDisk, onDisk, disk)
+		note(limit.BacklogMemory, api.CauseMemory, inMemory, memory)
 	}
 	if last == 0 {
 		return 0
@@ -172,23 +186,17 @@ func backlogUses(b fsm.Backlog, disk, memory budget.Room) (onDisk, inMemory limi
 // heldReport is a held queue as it is now, up to a minute after its last refusal.
 type heldReport struct {
 	dispatch.HeldQueue
-	queue, letters api.QueueInfo
-	version        command.Version
-	mostlyLetters  bool   // its dead letters take more room than its messages
-	pacedMillis    uint32 // see fsm.Failures
+	letterReport
+	version       command.Version
+	mostlyLetters bool   // its dead letters take more room than its messages
+	pacedMillis   uint32 // see fsm.Failures
 }
 
 func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport {
 	r := &heldReport{HeldQueue: h}
 	sh.group.View(func(s fsm.View) {
-		r.queue, _ = s.Queue(h.Name)
-		r.letters, _ = s.Queue(r.queue.DeadLetter)
-		r.version = s.Version()
-		whole, dead := s.Backlog(h.ID), s.Backlog(r.letters.Incarnation)
-		r.mostlyLetters = 2*dead.Bytes > whole.Bytes
-		if h.Cause == api.CauseMemory {
-			r.mostlyLetters = 2*dead.Memory > whole.Memory
-		}
+		r.letterReport, r.version = readLetters(s, sh, h.Name), s.Version()
+		r.mostlyLetters = s.Backlog(h.ID).MostlyDead(h.Cause)
 		r.pacedMillis = s.Failures(h.ID).PacedMillis
 	})
 	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
@@ -204,7 +212,7 @@ func (r *heldReport) resource() (name, more string) {
 	if r.Cause == api.CauseMemory {
 		return "memory", "raise --memory-limit on all nodes"
 	}
-	return "disk space", "give the nodes more disk space"
+	return "disk space", "give the nodes more disk space or a lower --disk-low"
 }
 
 func (r *heldReport) detail() string {
@@ -232,20 +240,21 @@ func (r *heldReport) remedies() (all []api.Remedy) {
 			"whose messages are then lost, or " + more + "."}}
 	}
 	if r.CrowdedOut {
-		return []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
+		all = []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
+		if r.mostlyLetters && messagesIn(&r.queue) == r.queue.Parked { // the workers of that queue may wait for this one
+			all = append(all, r.letterRemedies(r.offer, more)...)
+		}
+		return all
+	}
+	if r.mostlyLetters {
+		return r.letterRemedies(r.offer, more)
 	}
 	if r.Colleague && r.queue.Leased > 0 { // a worker that waits has a message
-		all = append(all, api.Remedy{Text: "A publisher with the user and host of a worker waits too. " +
-			"If the queue does not shrink, give the workers a separate user, so that they get space before the producers. " +
-			"If they have one, they publish more than they consume, and need more space."})
+		all = append(all, api.Remedy{Text: "A publisher with the user and host of a worker waits too. If the queue does not shrink, its workers need space " +
+			"that the producers cannot take. Stop the producers, or give the workers a separate user. Then " + more + "."})
 	}
 	consumers := remedy.Ferry("consumer list", r.Name)
 	switch {
-	case r.mostlyLetters && (r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set): // they may be retries
-		return append(all, r.offer("Its dead letters wait for their target. Free that queue, or "+more+".", remedy.Ferry("explain", r.Name), ""))
-	case r.mostlyLetters:
-		return append(all, r.offer("Handle its dead letters, or "+more+".", remedy.Ferry("dlq list", r.Name), ""),
-			r.offer("Or give up its dead letters.", remedy.Ferry("queue purge", r.letters.Name), "This permanently deletes them, and no other messages."))
 	case 2*r.queue.Leased > messagesIn(&r.queue):
 		return append(all, r.offer("Let its consumers ack their messages, or "+more+".", consumers, ""))
 	case 2*(r.queue.Scheduled+r.queue.Retrying) > messagesIn(&r.queue):

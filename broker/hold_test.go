@@ -26,7 +26,8 @@ import (
 type tightStage struct {
 	*takeStage
 	message client.Message
-	full    error // of a held publisher
+	full    error        // of a held publisher
+	added   atomic.Int64 // to the size of the disk
 
 	ctx     context.Context // of the programs
 	running sync.WaitGroup
@@ -59,6 +60,7 @@ func (s *tightStage) measure(disk int64) {
 	share := s.a.o.Budget.NewShare(0, false, budget.Sizes{})
 	share.Join()
 	for ; s.ctx.Err() == nil; time.Sleep(commitTime) {
+		disk := disk + s.added.Load()
 		var stored int64
 		s.g.View(func(v fsm.View) { stored = int64(v.Bodies().Bytes()) })
 		share.Update(budget.Usage{Stored: stored, FreeDisk: max(0, disk-stored)})
@@ -311,14 +313,27 @@ func TestWorkerThatFeedsItsHeldQueueGoesBeforeProducers(t *testing.T) {
 	}
 }
 
-func TestWorkerThatLooksLikeAProducerStallsOnlyItsQueue(t *testing.T) {
+func TestWorkerThatLooksLikeAProducerStallsOnlyItsQueueUntilItGetsSpace(t *testing.T) {
 	tightTest(t, []string{"jobs"}, func(t *testing.T, s *tightStage) {
 		s.fillQueue("jobs")
-		s.produce(s.from(1), "jobs")
-		s.work(s.from(1), "jobs", s.forwardTo(s.from(1), "jobs"))
+		producer := s.from(1)
+		s.produce(producer, "jobs")
+		done := s.work(s.from(1), "jobs", s.forwardTo(s.from(1), "jobs"))
 		time.Sleep(5 * time.Second)
 		s.wantFlow()
 		require.True(t, s.a.shards.main.dispatcher.Held()[0].Colleague)
+		advice := s.a.HeldQueues(0)[0].Remedies[0].Text
+		require.Regexp(t, "Stop the producers.*"+map[error]string{client.ErrDisk: "lower --disk-low", client.ErrMemory: "raise --memory-limit"}[s.full], advice)
+
+		require.NoError(t, producer.Close())
+		time.Sleep(time.Second)
+		stalled := int(done.Load())
+		time.Sleep(2 * time.Second)
+		require.EqualValues(t, stalled, done.Load(), "the first step is not enough")
+		if errors.Is(s.full, client.ErrDisk) { // more memory needs a restart
+			s.added.Store(1 << 20)
+			s.await(done, stalled+50)
+		}
 	})
 }
 

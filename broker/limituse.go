@@ -61,7 +61,7 @@ func (b *Broker) noteShard(ctx context.Context, all *limit.Uses, rep *replica) {
 	inPages(func(s fsm.View, first uint64) uint64 { return s.NoteTopicLimits(all, first, queuesAtOnce) })
 	inPages(func(s fsm.View, first uint64) uint64 { return s.NoteSessionLimits(all, highest, first, queuesAtOnce) })
 	disk, memory := rep.dispatcher.Rooms()
-	inPages(func(s fsm.View, first uint64) uint64 { return noteBacklogs(all, s, first, disk, memory) })
+	inPages(func(s fsm.View, first uint64) uint64 { return noteBacklogs(all, s, rep.shard, first, disk, memory) })
 	for k, id := range highest {
 		if !all[k].High() {
 			continue

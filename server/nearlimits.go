@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -69,9 +70,9 @@ type loggedUse struct {
 	at time.Time
 }
 
-// outdatedBy reports whether the log should tell of a use: it has reached the limit since, or has other names.
+// outdatedBy reports whether the log should tell of a use: it has reached the limit since, or has other names or remedies.
 func (l loggedUse) outdatedBy(u limit.Use) bool {
-	return (u.Reached() && !l.Reached()) || ((u.Of != l.Of || u.By != l.By) && time.Since(l.at) >= renameEvery)
+	return (u.Reached() && !l.Reached()) || ((u.Of != l.Of || u.By != l.By || u.Remedy != l.Remedy) && time.Since(l.at) >= renameEvery)
 }
 
 type limitSample struct {
@@ -98,7 +99,8 @@ func (w *limitWatch) follow(uses limit.Uses, log *slog.Logger) {
 		switch {
 		case is && (!was || w.logged[k].outdatedBy(uses[k])):
 			w.logged[k] = loggedUse{uses[k], time.Now()}
-			log.Warn(nearProblem(k.Text(uses[k]))+": "+k.Remedy(), "warning", health.WarningNearLimit, "limit", k.String(), "of", uses[k].Of, "most_by", uses[k].By)
+			log.Warn(nearProblem(k.Text(uses[k]))+": "+cmp.Or(uses[k].LoggedRemedy, k.Remedy()),
+				"warning", health.WarningNearLimit, "limit", k.String(), "of", uses[k].Of, "most_by", uses[k].By)
 		case was && !is:
 			log.Info("this node is no longer near a limit", "limit", k.String())
 		}
@@ -118,7 +120,7 @@ func (w *limitWatch) warning() (problem, remedy string) {
 	}
 	var used, remedies []string
 	for _, k := range now.near {
-		used, remedies = append(used, k.Text(now.uses[k])), append(remedies, k.Remedy())
+		used, remedies = append(used, k.Text(now.uses[k])), append(remedies, cmp.Or(now.uses[k].Remedy, k.Remedy()))
 	}
 	if slices.ContainsFunc(now.near, func(k limit.Kind) bool { return now.uses[k].Of+now.uses[k].By != "" }) {
 		remedies = append(remedies, "search this node's log for near_limit to see who uses it")

@@ -60,6 +60,20 @@ func TestLogTellsOfAReachedLimitAndOfItsNextUser(t *testing.T) {
 	})
 }
 
+func TestRemedyOfAUseReplacesThatOfItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w limitWatch
+		var log strings.Builder
+		for _, u := range []limit.Use{{Used: 8, Max: 10}, {Used: 8, Max: 10, Remedy: "redrive QUEUE", LoggedRemedy: "redrive orders"}} {
+			w.follow(limit.Uses{limit.BacklogDisk: u}, slog.New(slog.NewTextHandler(&log, nil)))
+			time.Sleep(renameEvery)
+		}
+		require.Regexp(t, "add consumers.*\n.*redrive orders", log.String())
+		_, remedy := w.warning()
+		require.Equal(t, "redrive QUEUE", remedy)
+	})
+}
+
 func TestNodeWithoutMemoryForConnectionsSaysSo(t *testing.T) {
 	t.Parallel()
 	c := nodeConfig(t, config.ConsoleOff)

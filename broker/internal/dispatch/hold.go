@@ -138,7 +138,7 @@ func (d *Dispatcher) refuseHeld(s fsm.View, r rooms, c *command.Commit) *transpo
 	if source.Bytes >= held.Backlog.Bytes && !commitGrowsBacklog(s, c, held.Cause == api.CauseMemory) {
 		return nil
 	}
-	d.noteHeld(held, who != budget.Producer)
+	d.noteHeld(s, held, who != budget.Producer)
 	if a := s.Access(); a.HasUsers() && !a.Rules.May(sender.User, access.Any, held.Name) {
 		held.Name = api.HiddenName
 	}
@@ -155,6 +155,9 @@ func heldText(q fsm.HeldQueue) string {
 	if n := q.Backlog.LeakOf; n > 0 {
 		return fmt.Sprintf("queue %s is held, because %s is short, and it is an unused one among %d queues: consume it, or see ferry explain", q.Name, resource, n)
 	}
+	if q.Backlog.MostlyDead(q.Cause) { // AMQP has only 255 bytes for this text
+		return fmt.Sprintf("queue %s is held, because its dead letters take too much %s: ferry explain prints the commands that free it", q.Name, resource)
+	}
 	return fmt.Sprintf("queue %s is held, because it is too large for the %s that is left: consume it, or see ferry explain", q.Name, resource)
 }
 
@@ -168,7 +171,7 @@ func (d *Dispatcher) LetterHolds() func(s fsm.View, queues ...uint64) string {
 		}
 		held := s.HeldForLetters(queues, r.rule(budget.Colleague))
 		if held.Cause != api.CauseNone {
-			d.noteHeld(held, false)
+			d.noteHeld(s, held, false)
 		}
 		return held.Name
 	}
@@ -216,9 +219,13 @@ func (h *heldQueues) note(held fsm.HeldQueue, colleague bool, now int64) (logs b
 	return !known && len(h.all) <= heldLogged
 }
 
-func (d *Dispatcher) noteHeld(q fsm.HeldQueue, colleague bool) {
+func (d *Dispatcher) noteHeld(s fsm.View, q fsm.HeldQueue, colleague bool) {
 	if d.held.note(q, colleague, d.node.o.Now()) {
-		d.node.o.Logger.Warn("a queue is held, and its publishers wait: consume it, or see ferry explain",
+		advice := "consume it, or see ferry explain"
+		if q.Backlog.MostlyDead(q.Cause) {
+			advice = d.o.LetterAdvice(s, q.Name)
+		}
+		d.node.o.Logger.Warn("a queue is held, and its publishers wait: "+advice,
 			"group", d.id, "queue", q.Name, "cause", q.Cause.String(), "bytes", q.Backlog.Bytes, "message_memory", q.Backlog.Memory)
 	}
 }

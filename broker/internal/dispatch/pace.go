@@ -121,7 +121,9 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 			continue
 		}
 		d.Propose(&command.Pace{Queue: f.Queue, EveryMillis: millis}) // if it is lost, a later failure repeats it
-		d.noteHeld(fsm.HeldQueue{ID: id, Name: f.Queue, Cause: api.CauseMemory, Backlog: f.Backlog}, false)
+		d.group.View(func(s fsm.View) {
+			d.noteHeld(s, fsm.HeldQueue{ID: id, Name: f.Queue, Cause: api.CauseMemory, Backlog: f.Backlog}, false)
+		})
 		if f.PacedMillis == 0 {
 			d.node.o.Logger.Warn("a queue is paced, because its failures fill the memory: repair its workers, or see ferry explain",
 				"group", d.id, "queue", f.Queue, "message_memory", f.Backlog.Memory)

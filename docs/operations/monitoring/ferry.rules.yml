@@ -132,7 +132,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches --disk-low within 4 hours"
-          description: "At the rate of the last hour, the disk alarm comes within 4 hours. Find the growing queue in the dashboard. Add consumers or disk space."
+          description: "At the rate of the last hour, the disk alarm comes within 4 hours. Find the growing queue in the dashboard. Add consumers or disk space. A queue that ends in .dlq has dead letters: see docs/guides/dead-letters.md"
 
       # Publishes are refused at three quarters of the limit.
       - alert: FerryMemoryFullSoon
@@ -143,7 +143,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses publishes within 4 hours, because of --memory-limit"
-          description: "The memory alarm is near. Find the growing queue. Add consumers, or raise `--memory-limit` on all nodes."
+          description: "The memory alarm is near. Find the growing queue. Add consumers, or raise `--memory-limit` on all nodes. A queue that ends in .dlq has dead letters: see docs/guides/dead-letters.md"
 
       - alert: FerryWrongClock
         expr: abs(ferry_cluster_clock_skew_seconds) > 2 or ferry_cluster_clock_ahead_seconds > 2
@@ -306,7 +306,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} dead letters in {{ $labels.queue }}"
-          description: "Messages failed too often, were rejected or expired. `ferry dlq list` shows the errors. Fix the cause, and redrive them. See docs/guides/dead-letters.md"
+          description: "Messages failed too often, were rejected or expired. `ferry dlq list` shows the errors. Fix the cause, and redrive them. If they pile up, they stop the publishers of their queue. See docs/guides/dead-letters.md"
 
       # The metric lasts up to a minute after the last publish that had to wait.
       - alert: FerryQueueHeld
@@ -315,7 +315,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.queue }} is too large, so its publishers wait: `ferry explain` prints the remedies"
-          description: "The queue is too large for the free disk space or memory, so its publishers wait. Start or add consumers. `ferry explain QUEUE` prints the other remedies. See docs/guides/backpressure.md#held-queues"
+          description: "The queue is too large for the free disk space or memory, so its publishers wait. `ferry explain QUEUE` says whether it needs consumers or is mostly dead letters, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
 
       - alert: FerryRequeueLoop
         expr: max by (job, group, queue) (ferry_queue_requeue_loop) == 1

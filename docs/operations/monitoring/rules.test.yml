@@ -253,11 +253,11 @@ tests:
       - eval_time: 2h
         alertname: FerryDiskFullSoon
         exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 reaches --disk-low within 4 hours",
-            description: &FerryDiskFullSoon "At the rate of the last hour, the disk alarm comes within 4 hours. Find the growing queue in the dashboard. Add consumers or disk space."}}]
+            description: &FerryDiskFullSoon "At the rate of the last hour, the disk alarm comes within 4 hours. Find the growing queue in the dashboard. Add consumers or disk space. A queue that ends in .dlq has dead letters: see docs/guides/dead-letters.md"}}]
       - eval_time: 1h
         alertname: FerryMemoryFullSoon
         exp_alerts: [{exp_labels: {severity: critical, job: ferry, instance: n1}, exp_annotations: {summary: "n1 refuses publishes within 4 hours, because of --memory-limit",
-            description: &FerryMemoryFullSoon "The memory alarm is near. Find the growing queue. Add consumers, or raise `--memory-limit` on all nodes."}}]
+            description: &FerryMemoryFullSoon "The memory alarm is near. Find the growing queue. Add consumers, or raise `--memory-limit` on all nodes. A queue that ends in .dlq has dead letters: see docs/guides/dead-letters.md"}}]
 
   - name: a replica differs once; the alert ends after an hour
     interval: 1m
@@ -312,7 +312,7 @@ tests:
       - eval_time: 6m
         alertname: FerryDeadLetters
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail.dlq}, exp_annotations: {summary: "3 dead letters in mail.dlq",
-            description: &FerryDeadLetters "Messages failed too often, were rejected or expired. `ferry dlq list` shows the errors. Fix the cause, and redrive them. See docs/guides/dead-letters.md"}}]
+            description: &FerryDeadLetters "Messages failed too often, were rejected or expired. `ferry dlq list` shows the errors. Fix the cause, and redrive them. If they pile up, they stop the publishers of their queue. See docs/guides/dead-letters.md"}}]
       - eval_time: 6m
         alertname: FerryBreakerOpen
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: pay}, exp_annotations: {summary: "pay is not delivered, because its handlers keep failing",
@@ -385,7 +385,7 @@ tests:
           - exp_labels: {severity: critical, job: ferry, group: "0", queue: reports}
             exp_annotations:
               summary: "reports is too large, so its publishers wait: `ferry explain` prints the remedies"
-              description: &FerryQueueHeld "The queue is too large for the free disk space or memory, so its publishers wait. Start or add consumers. `ferry explain QUEUE` prints the other remedies. See docs/guides/backpressure.md#held-queues"
+              description: &FerryQueueHeld "The queue is too large for the free disk space or memory, so its publishers wait. `ferry explain QUEUE` says whether it needs consumers or is mostly dead letters, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
       - {eval_time: 3m, alertname: FerryQueueHeld, exp_alerts: []}
 
   - name: limits of ready messages

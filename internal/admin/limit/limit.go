@@ -137,6 +137,9 @@ type Use struct {
 	Of        string // name of the shard, queue, topic, user or client; "" for the node or the cluster
 	By        string // who uses most of a limit that many share; "" if that is not known
 	byUsed    int
+
+	// Remedy replaces that of the Kind, unless it is "". LoggedRemedy is the same with names.
+	Remedy, LoggedRemedy string
 }
 
 // A warning begins at one part of a limit, and ends below a lower one, so that it does not flicker.
