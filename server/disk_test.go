@@ -42,10 +42,10 @@ func TestHeldQueueGetsMostOfTheDisk(t *testing.T) {
 
 	low := int64(d.low(total, total))
 	room := usable - low - low/8
-	held := budget.DiskRoom(room, 0).Limit(0)
+	held := budget.DiskRoom(room, 0).Limit(0, 0)
 	share := budget.New(budget.Options{}).NewShare(0, false, budget.Sizes{})
 	share.Join()
 	share.Update(budget.Usage{Stored: held, FreeDisk: room - held})
-	held = budget.DiskRoom(room-budget.SlackKinds*share.Sizes().Slack.Bytes, 0).Limit(0)
+	held = budget.DiskRoom(room-budget.SlackKinds*share.Sizes().Slack.Bytes, 0).Limit(0, 0)
 	require.Greater(t, float64(held)/float64(untilAlarm), 0.92)
 }
