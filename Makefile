@@ -34,7 +34,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
+.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -153,7 +153,6 @@ test-overload: build ## eight overloads through the protocols, on nodes with 256
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
 	scripts/test-oslo.sh
 
-.PHONY: test-frameworks
 test-frameworks: $(OLD) ## seven frameworks through restarts, a killed leader, an upgrade and a held queue (installed from Debian if missing); CELLS=upgrade/bunny
 	$(OLD_ENV) scripts/test-frameworks.sh '$(CELLS)'
 

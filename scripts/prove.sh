@@ -2,7 +2,7 @@
 # Runs the proof of a release, and ends with a table of counts. The output of each part is in build/prove.
 #
 #   scripts/prove.sh          all parts
-#   scripts/prove.sh PART     one part, without the table
+#   scripts/prove.sh PART     one part
 #   scripts/prove.sh --list   the names of the parts
 set -u
 cd "$(dirname "$0")/.." || exit 1
@@ -17,24 +17,24 @@ run() {
 	features) make jepsen-features ;;
 	storage) make jepsen-storage BUDGET=5m ;;
 	shards) make build && bin/ferry jepsen run --set shards --nemesis everything,small-node,full-disks --seed "${SEED:-1}" --dir build/jepsen-shards ;;
-	simulation) (unset SEED MAKEFLAGS && make sim SEEDS=40) ;; # with a seed, it would only replay that
+	simulation) (unset SEED MAKEFLAGS && make sim SEEDS=40 SIMTIME=0) ;; # with a seed, it would only replay that
 	upgrade) make test-upgrade ;;
-	programs) make test-programs ;;
-	frameworks) make test-frameworks ;;
+	programs) make test-programs SEEDS=200 ;;
+	frameworks) make test-frameworks CELLS= ;;
 	mutants) make mutants-fsm && make mutants MUTANTS='90 91 92 93' ;; # those of AMQP and SQS
 	fuzz) make fuzz FUZZTIME=3s ;;
-	*) echo "prove: there is no part $1: use one of $parts" && return 2 ;;
 	esac
 }
 
 # counts LOG: prints the counts of those lines, or else the number of Go tests that have passed.
 counts() {
-	awk '/^[a-z-]+: [a-z_]+=[0-9]/ { sub(/^[^ ]+ /, ""); sub(/ (ok|FAILED)$/, ""); all = all (all ? "; " : "") $0 }
-		/^ *--- PASS/ { tests++ }
+	awk '/^[a-z-]+: [a-z_]+=[0-9]/ { sub(/^[^ ]+ /, ""); sub(/ (ok$|FAILED.*)/, ""); all = all (all ? "; " : "") $0 }
+		/^--- PASS/ { tests++ }
 		END { print all ? all : tests ? "tests=" tests : "" }' "$1"
 }
 
-# Prints the table, and exits. A part passes only if it has ended with success, and has counted something.
+# Prints the table, and exits. A part passes only if it has ended with success, has counted something, and
+# has skipped nothing.
 report() {
 	failed=""
 	printf '\n| part | result | minutes | counts |\n| --- | --- | --- | --- |\n'
@@ -43,7 +43,11 @@ report() {
 		if [ -f "$logs/$part.end" ]; then
 			read -r status seconds <"$logs/$part.end"
 			counted=$(counts "$logs/$part.log") result=FAILED
-			[ "$status" != 0 ] || [ -z "$counted" ] || result=ok
+			if [ "$status" = 0 ] && [ -n "$counted" ] && ! grep -E -- '--- SKIP|no tests to run|not_run=[1-9]' "$logs/$part.log" >&2; then
+				result=ok
+			fi
+		elif [ -f "$logs/$part.log" ]; then
+			result=INTERRUPTED
 		fi
 		[ "$result" = ok ] || failed="$failed $part"
 		echo "| $part | $result | $(((seconds + 30) / 60)) | $counted |"
@@ -60,11 +64,17 @@ if [ "$*" = --list ]; then
 	echo "$parts" | tr ' ' '\n'
 	exit
 elif [ $# != 0 ]; then
-	run "$*"
-	exit
+	if ! scripts/prove.sh --list | grep -qxF -- "$*"; then
+		echo "prove: there is no part $*: use one of $parts" >&2
+		exit 2
+	fi
+	parts=$*
 fi
 
-rm -rf $logs && mkdir -p $logs || exit 1
+mkdir -p $logs || exit 1
+for part in $parts; do
+	rm -f "$logs/$part.log" "$logs/$part.end"
+done
 start=$(date +%s)
 trap report INT TERM
 for part in $parts; do

@@ -58,7 +58,7 @@ jobs:
       matrix:
         target: ${{ fromJSON(needs.targets.outputs.list) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     # The tests install Debian's packages, and need root for network namespaces, FUSE and Docker.
     container:
       image: buildpack-deps:bookworm

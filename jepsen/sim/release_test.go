@@ -29,6 +29,9 @@ const shrunkMax = 3
 func TestAMQPProgramsRunAsOnTheLastRelease(t *testing.T) {
 	c := &comparison{t: t}
 	last = c
+	t.Cleanup(func() {
+		require.LessOrEqual(t, c.unsteady.Load(), 1+c.programs.Load()/20, "too many programs differ in some runs: look for a new race")
+	})
 	released := os.Getenv("FERRY_RELEASED")
 	require.NotEmpty(t, released, "run make test-programs")
 	var avoided []string
