@@ -68,8 +68,9 @@ test)
 test-race)
 	require_c
 	require "git, and a clone that this user owns" git ls-files
-	# The state machine and the designer do one step at a time.
-	part race race_tests -short -p $at_once -parallel $at_once ./cluster $(packages -v | grep -vE '/(fsm|fsm/modeltest|design)$')
+	# The state machine and the designer do one step at a time. The tests of cluster would take ten minutes,
+	# because the detector puts them on one thread. Those of server run its code.
+	part race race_tests -short -p $at_once -parallel $at_once $(packages -v | grep -vE '/(cluster|fsm|fsm/modeltest|design)$')
 	list=$(files '*_test.go' | grep -vE "^($harness)/" | xargs grep -lF 'testing.Short()')
 	part long tests -p $((at_once - 1)) -run "$(tests_of $list)" $(packages_of $list)
 	;;
