@@ -50,6 +50,20 @@ func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 	}
 }
 
+func TestRabbitMQExportNamesTheProtectionThatIsLeftOut(t *testing.T) {
+	for _, keys := range []string{
+		`"vhosts":[{"name":"shop","metadata":{"protected_from_deletion":%t}}]`,
+		`"vhosts":[{"name":"shop","protected_from_deletion":%t}]`,
+		`"original_vhost_name":"shop","metadata":{"protected_from_deletion":%t}`,
+	} {
+		file := `{"rabbit_version":"4.1.0",` + keys + "}"
+		d := readExport(t, fmt.Sprintf(file, true))
+		assert.Regexp(t, `left out .*: "protected_from_deletion" of vhost "shop"$`, strings.Join(d.Notes, "\n"))
+		assert.Empty(t, d.LeftOut, "a strict import goes on")
+		assert.Empty(t, readExport(t, fmt.Sprintf(file, false)).Notes)
+	}
+}
+
 func TestRabbitMQExportAsWindowsSavesIt(t *testing.T) {
 	text := strings.ReplaceAll(string(debianExport(t)), "\n", "\r\n")
 	want := readExport(t, text)

@@ -205,6 +205,7 @@ func putVhost(c *call) error {
 		Tags        tags   `json:"tags"`
 		QueueType   string `json:"default_queue_type"`
 		Tracing     flag   `json:"tracing"`
+		Protected   any    `json:"protected_from_deletion"`
 	}
 	if err := c.readBody(&body); err != nil {
 		return err
@@ -228,6 +229,9 @@ func putVhost(c *call) error {
 		created = old == nil
 		return nil
 	})
+	if err == nil && body.Protected == true {
+		c.o.Logger.Warn("protected_from_deletion has no effect: an administrator can delete the vhost", "vhost", given.Name)
+	}
 	return c.done(created, err)
 }
 

@@ -127,6 +127,14 @@ type defaults struct {
 	QueueType   string `json:"default_queue_type"`
 	Description any    `json:"description"`
 	Tags        any    `json:"tags"`
+	Protected   any    `json:"protected_from_deletion"`
+}
+
+// noteProtection warns if RabbitMQ protects a virtual host from deletion.
+func (r *reader) noteProtection(line int, name string, places ...defaults) {
+	if slices.ContainsFunc(places, func(d defaults) bool { return d.Protected == true }) {
+		r.leaveOut(line, "in FerryMQ, an administrator can delete such a vhost with its messages", `"protected_from_deletion" of vhost `+quote(name))
+	}
 }
 
 // describeVhost gives a listed virtual host the description and the tags that d has.
@@ -156,6 +164,7 @@ func (r *reader) readVhosts() {
 		r.listVhost(line, v.Name)
 		r.describeVhost(v.Name, v.defaults)
 		r.describeVhost(v.Name, v.Metadata.value) // last, so that the metadata wins
+		r.noteProtection(line, v.Name, v.defaults, v.Metadata.value)
 	})
 	const key = "original_vhost_name"
 	r.onlyVhost = value[string](r, key)
@@ -171,7 +180,9 @@ func (r *reader) readVhosts() {
 		r.Prefix = v.Prefix()
 	}
 	r.onlyVhost = cmp.Or(r.onlyVhost, string(vhost.Default))
-	if t := cmp.Or(value[object[defaults]](r, "metadata").value.QueueType, value[string](r, "default_queue_type")); t != "" {
+	metadata := value[object[defaults]](r, "metadata").value
+	r.noteProtection(r.sections["metadata"].line, r.onlyVhost, metadata)
+	if t := cmp.Or(metadata.QueueType, value[string](r, "default_queue_type")); t != "" {
 		r.defaultTypes[r.onlyVhost] = t
 	}
 }
