@@ -121,8 +121,12 @@ func (c *call) warnOfLosses(p access.Policy, change func(*access.Extras)) {
 	if id, err := c.conn.Identity(ctx); err != nil || id.Rights == nil || !id.Rights.Admin {
 		return // the change is refused
 	}
-	losses, _ := declaration.Losses(ctx, c.conn, p, change) // an error must not keep a policy from being repaired
-	if len(losses) > 0 {
+	effects, _ := declaration.Preview(ctx, c.conn, p, change) // an error must not keep a policy from being repaired
+	if queues := effects.StillExpiring; len(queues) > 0 {
+		c.o.Logger.Warn("waiting messages keep the TTL of a former policy", "vhost", string(c.vhost), "policy", c.path["name"],
+			"count", len(queues), "queues", strings.Join(queues[:min(len(queues), lossesLogged)], "; "))
+	}
+	if losses := effects.Losses; len(losses) > 0 {
 		c.o.Logger.Warn("a change of a policy deletes messages", "vhost", string(c.vhost), "policy", c.path["name"],
 			"count", len(losses), "losses", strings.Join(losses[:min(len(losses), lossesLogged)], "; "))
 	}

@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // A change of policies can cost messages. This file finds that out beforehand, so that the user can be warned.
@@ -23,28 +27,50 @@ import (
 //
 // The first two give a sentence for each queue. The third gives one sentence for all queues that are alike.
 
-// Losses describes the messages that a change of the policy p would delete, or no longer keep. Without a name, p
-// stands for all policies of its virtual host.
+// Effects is what a change of policies does to the queues and exchanges that exist.
+type Effects struct {
+	Queues, Exchanges int    // that get an update
+	Example           string // one of these queues
+
+	Losses        []string // the messages that it deletes, or no longer keeps
+	ShorterTTLs   []string // a sentence for each new or lower TTL
+	StillExpiring []string // see Update.StillExpiring
+}
+
+// Preview returns the effects of a change of the policy p. Without a name, p stands for all policies of its
+// virtual host.
 //
-// It calls change twice, and stores nothing. With an error, it returns the losses that it has found so far.
-func Losses(ctx context.Context, conn *client.Conn, p access.Policy, change func(*access.Extras)) (losses []string, _ error) {
+// It calls change twice, and stores nothing. With an error, it returns the effects that it has found so far.
+func Preview(ctx context.Context, conn *client.Conn, p access.Policy, change func(*access.Extras)) (e Effects, _ error) {
 	policies, err := conn.Extras(ctx)
 	if err != nil {
-		return nil, err
+		return e, err
 	}
 	before := policies.Clone()
 	former, err := ReadFormer(ctx, conn, &before)
 	if err != nil {
-		return nil, err
+		return e, err
 	}
 	var added access.Extras
 	change(&added)    // only the policies that the change sets
 	change(&policies) // all policies after the change
 
-	var dropping Tally
+	var dropping, shorter Tally
 	var queueErr error
 	visit := func(u *Update) {
-		// u.flags names the settings that change. It is empty for an exchange, and if only labels change.
+		if u.Exchange != nil {
+			e.Exchanges++
+			return
+		}
+		e.Queues++
+		e.Example = cmp.Or(e.Example, u.queueName())
+		if lowers(u.was.Settings.TTL, u.Queue.TTL) {
+			shorter.add(u.queueName(), "will let new messages expire after "+duration.Format(max(u.Queue.TTL, u.Queue.MinAge)))
+		}
+		if text := u.StillExpiring(&u.Queue); text != "" {
+			e.StillExpiring = append(e.StillExpiring, fmt.Sprintf("queue %q: %s", u.queueName(), text))
+		}
+		// u.flags names the settings that change. It is empty if only labels change.
 		if len(u.flags) == 0 || queueErr != nil {
 			return
 		}
@@ -52,12 +78,35 @@ func Losses(ctx context.Context, conn *client.Conn, p access.Policy, change func
 		var texts []string
 		texts, queueErr = u.presentLosses(ctx, conn)
 		for _, text := range texts {
-			losses = append(losses, fmt.Sprintf("queue %q: %s", u.queueName(), text))
+			e.Losses = append(e.Losses, fmt.Sprintf("queue %q: %s", u.queueName(), text))
 		}
 	}
 	v := vhost.Name(p.Vhost)
 	err = Updates(ctx, conn, former.For(namedLike(p)), &policies, &added, v.Prefix(), v.Has, visit)
-	return append(losses, dropping.Warnings()...), cmp.Or(err, queueErr)
+	e.Losses, e.ShorterTTLs = append(e.Losses, dropping.Warnings()...), shorter.Warnings()
+	return e, cmp.Or(err, queueErr)
+}
+
+// Reprieve returns the minimum age to suggest for messages that have a TTL by mistake.
+func Reprieve(ttl time.Duration) time.Duration {
+	const twoWeeks = 14 * 24 * time.Hour
+	return min(max(twoWeeks, 2*ttl), client.MaxTTL)
+}
+
+// StillExpiring returns a warning if a queue's TTL is removed or raised while it has messages, and otherwise "".
+// These messages keep their expiry, so the warning has the command that saves them. final has the settings that
+// the queue ends with.
+func (u *Update) StillExpiring(final *settings.Queue) string {
+	q := u.was
+	waiting := q.Ready + q.Leased + q.Scheduled + q.Retrying
+	// A minimum age above a remaining TTL would override it for new messages too.
+	age := cmp.Or(final.TTL, Reprieve(q.Settings.TTL))
+	if waiting == 0 || !lowers(final.TTL, q.Settings.TTL) || final.MinAge >= age {
+		return ""
+	}
+	save := remedy.Ferry("queue update", u.Native).Flag("--min-age", duration.Format(age)).InVhost(func(string) string { return u.queueName() })
+	return fmt.Sprintf("up to %s will still expire by the old TTL of %s. To prevent that, run `%s` now, and set --min-age back when the backlog is gone",
+		api.Count(waiting, "waiting message"), duration.Format(q.Settings.TTL), save)
 }
 
 // queueName returns the name by which AMQP clients know the queue.

@@ -29,25 +29,34 @@ const (
 // SetPolicy adds or replaces a policy, and updates the queues and exchanges of its virtual host. The user,
 // an administrator, becomes its owner. After an interruption, call it again: see Unfinished.
 func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
+	p, err := Storable(ctx, conn, p)
+	if err != nil {
+		return err
+	}
+	return changePolicies(ctx, conn, p, func(x *access.Extras) { x.SetPolicy(p) })
+}
+
+// Storable returns a policy as SetPolicy stores it, without an owner, or why the cluster cannot have it.
+func Storable(ctx context.Context, conn *client.Conn, p access.Policy) (access.Policy, error) {
 	if err := CheckPolicy(p); err != nil {
-		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
+		return p, &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
 	}
 	if _, _, needed := WithoutNewKeys(p, 0); needed > 0 {
 		if err := conn.RequireMachineVersion(ctx, needed); err != nil {
 			if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeUnsupported {
 				_, newest, _ := WithoutNewKeys(p, needed-1)
-				return &client.Error{Code: e.Code, Op: "set policy", Detail: strings.Join(newest, ", ") + ": " + e.Detail}
+				return p, &client.Error{Code: e.Code, Op: "set policy", Detail: strings.Join(newest, ", ") + ": " + e.Detail}
 			}
-			return err
+			return p, err
 		}
 	}
 	version, err := MachineVersion(ctx, conn)
 	if err != nil {
-		return err
+		return p, err
 	}
 	p = policy.ToStore(p, version)
 	p.Owner, p.ApplyTo = "", cmp.Or(p.ApplyTo, "all")
-	return changePolicies(ctx, conn, p, func(x *access.Extras) { x.SetPolicy(p) })
+	return p, nil
 }
 
 // DeletePolicy is like SetPolicy, and removes the policy with the Vhost, Name and Operator of p. If there
@@ -56,9 +65,14 @@ func DeletePolicy(ctx context.Context, conn *client.Conn, p access.Policy) error
 	found := false
 	err := changePolicies(ctx, conn, p, func(x *access.Extras) { found = RemovePolicy(x, p) || found })
 	if err == nil && !found {
-		return &client.Error{Code: api.CodeNotFound, Op: "delete policy", Detail: fmt.Sprintf("vhost %q has no policy %q", p.Vhost, p.Name)}
+		return NoSuchPolicy(p)
 	}
 	return err
+}
+
+// NoSuchPolicy returns the error for deleting a policy that does not exist.
+func NoSuchPolicy(p access.Policy) error {
+	return &client.Error{Code: api.CodeNotFound, Op: "delete policy", Detail: fmt.Sprintf("vhost %q has no policy %q", p.Vhost, p.Name)}
 }
 
 // SyncPolicies gives all queues and exchanges of a virtual host their policies.

@@ -72,15 +72,15 @@ func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
 	require.NoError(t, err)
 	x.ok("publish q a", "publish q b", "publish q c")
 	for _, step := range [][2]string{
-		{`set keep q {"drop-dead-letters":false}`, `^$`},
+		{`set keep q {"drop-dead-letters":false}`, `^Updated .*\n$`},
 		{`set keep q {"breaker":true}`, `"q", will delete the rejected .*"keep-rejected":true`},
 		{`set keep q {"drop-dead-letters":false,"max-length":9}`, `"q", will keep all overflow .* with "keep-rejected":true`},
-		{`set keep q {"keep-rejected":true,"max-length":9}`, `^$`},
+		{`set keep q {"keep-rejected":true,"max-length":9}`, `^Updated .*\n$`},
 		{`set keep q {"breaker":true}`, `"q", will delete the rejected`},
-		{`set keep q {"drop-dead-letters":false}`, `^$`},
-		{`set keep q {"dead-letter-exchange":"x"}`, `^$`},
+		{`set keep q {"drop-dead-letters":false}`, `^Updated .*\n$`},
+		{`set keep q {"dead-letter-exchange":"x"}`, `^Updated .*\n$`},
 		{`set high q {"max-length":9} --priority 2`, `"q", will have no dead-letter exchange`},
-		{`set low q {"max-length":1} --priority 1`, `^Warning: [^\n]*"q", will have the policy "high" instead[^\n]*\n$`},
+		{`set low q {"max-length":1} --priority 1`, `^Warning: [^\n]*"q", will have the policy "high" instead[^\n]*\nUpdated 0 queues.\n$`},
 		{`delete high`, `queue "q".*deleted permanently: 2 messages`},
 		{`set low q {"expires":900000} --priority 1`, `1 message.*lost when the queue deletes itself`},
 	} {
@@ -95,13 +95,13 @@ func TestAProtectingPolicySaysWhichPolicyCounts(t *testing.T) {
 		client.QueueOptions{DropDeadLetters: true, Labels: map[string]string{vhost.DeclarationLabel: `{"durable":true}`}})
 	require.NoError(t, err)
 	for _, step := range [][2]string{
-		{`keep q {"max-length":9}`, `^$`},
-		{`cap q {"failure-limit":3} --operator`, `^$`},
+		{`keep q {"max-length":9}`, `^Updated .*\n$`},
+		{`cap q {"failure-limit":3} --operator`, `^Updated .*\n$`},
 		{`protect .* {"breaker":true} --operator`, `"q", will have the operator policy "cap" instead`},
 		{`protect .* {"breaker":true} --priority 1`, `"q", will lose the policy "keep".*use an operator policy`},
-		{`protect .* {"breaker":true} --priority 1`, `^$`},
+		{`protect .* {"breaker":true} --priority 1`, `^Updated .*\n$`},
 		{`jobs q {"consumer-timeout":600000}`, `"q", will have the policy "protect" instead.*add the keys to that one`},
-		{`jobs other {"consumer-timeout":600000}`, `^$`},
+		{`jobs other {"consumer-timeout":600000}`, `^Updated .*\n$`},
 		{`later ^not\.declared$ {"max-length":9} --priority 2`, `"not.declared", will lose the policy "protect"`},
 	} {
 		require.Regexp(t, step[1], x.run(ExitOK, "policy set "+step[0]).err, step[0])
@@ -119,7 +119,7 @@ func TestAPolicyNamesTheQueuesThatItSkips(t *testing.T) {
 	x.ok("publish q job")
 	require.Contains(t, x.run(ExitOK, set).err, `queue "q": `+why)
 	require.Contains(t, x.ok("consume q --count 1", "queue show q"), why)
-	require.Empty(t, x.run(ExitOK, set).err)
+	require.Equal(t, "Updated 1 queue, \"q\".\n", x.run(ExitOK, set).err)
 	require.Regexp(t, `Set by a policy: +fair\n`, x.ok("queue show q"))
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,40 +17,119 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
+
+// policyChange is a run of `ferry policy set`, `delete` or `sync`.
+type policyChange struct {
+	policy        access.Policy // without a definition for delete, and without a name either for sync
+	force, dryRun bool
+
+	done  string // as in "policy NAME deleted"
+	edit  func(*access.Extras, access.Policy)
+	apply func(context.Context, *client.Conn, access.Policy) error
+}
+
+// changePolicy says what a change does, and makes it unless it is a dry run.
+func (a *app) changePolicy(ctx context.Context, conn *client.Conn, c policyChange) error {
+	p := c.policy
+	stored, err := asStored(ctx, conn, p)
+	if err == nil && c.dryRun {
+		err = checkDryRun(ctx, conn, p)
+	}
+	if err != nil {
+		return err
+	}
+	if p.Definition != nil {
+		overlaps, _ := declaration.Overlaps(ctx, conn, p) // Preview reports the same errors
+		a.sayAll("Warning", overlaps)
+	}
+	effects, unknown := declaration.Preview(ctx, conn, p, func(x *access.Extras) { c.edit(x, stored) })
+	if unknown != nil { // a slow pattern or a shard without a leader must not keep a policy from being repaired
+		effects.Losses = append(effects.Losses, "it is unknown which messages the change deletes: "+unknown.Error())
+	}
+	a.sayAll("Note", effects.ShorterTTLs)
+	a.sayAll("Warning", effects.StillExpiring) // now, because the repetition of an interrupted change no longer sees the old TTL
+	if c.dryRun || c.force || !a.Keyboard || !a.Terminal {
+		a.sayAll("Warning", effects.Losses)
+	} else if err := a.confirmLosses(ctx, effects.Losses); err != nil {
+		return err
+	}
+	kind, name := "policy", p.Name
+	if name == "" {
+		kind, name = "vhost", p.Vhost
+	}
+	if c.dryRun {
+		if unknown != nil {
+			return unknown
+		}
+		if a.json() {
+			return printJSON(a.Out, map[string]any{kind: name, "dry_run": true, "queues": effects.Queues, "exchanges": effects.Exchanges})
+		}
+		_, err := fmt.Fprintf(a.Out, "Would update %s. Nothing was changed.\n", updatedText(effects))
+		return err
+	}
+	if err := c.apply(ctx, conn, p); err != nil {
+		return err
+	}
+	a.sayAll("Warning", declaration.TimeoutWarnings(ctx, conn, func(o access.Policy) bool { return o.Vhost == p.Vhost }))
+	skipped, _ := declaration.Skipped(ctx, conn, vhost.Name(p.Vhost)) // the change is made, and `ferry queue show` warns too
+	unbounded, _ := declaration.Unbounded(ctx, conn, vhost.Name(p.Vhost))
+	a.sayAll("Warning", slices.Concat(skipped, unbounded))
+	if unknown == nil {
+		a.say("Updated %s.", updatedText(effects))
+	}
+	return a.done(kind, name, c.done)
+}
+
+// asStored returns a policy as the cluster will have it. A preview of another form would count queues that do
+// not change.
+func asStored(ctx context.Context, conn *client.Conn, p access.Policy) (access.Policy, error) {
+	if p.Definition == nil {
+		return p, nil
+	}
+	if err := checkTimeout(ctx, conn, p); err != nil {
+		return p, err
+	}
+	p, err := declaration.Storable(ctx, conn, p)
+	if err != nil {
+		return p, err
+	}
+	id, _ := conn.Identity(ctx) // without it, only the count can be too high
+	p.Owner = id.User
+	return p, nil
+}
+
+// checkDryRun fails as the change would, without the right admin or without the policy to delete.
+func checkDryRun(ctx context.Context, conn *client.Conn, p access.Policy) error {
+	x, err := conn.Access(ctx)
+	if err == nil && p.Name != "" && p.Definition == nil && !declaration.RemovePolicy(&x.Extras, p) {
+		return declaration.NoSuchPolicy(p)
+	}
+	return err
+}
+
+// updatedText returns a text like `1 exchange and 3 queues, such as "orders"`.
+func updatedText(e declaration.Effects) string {
+	text := api.Count(e.Queues, "queue")
+	if e.Exchanges > 0 {
+		text = api.Count(e.Exchanges, "exchange") + " and " + text
+	}
+	switch e.Queues {
+	case 0:
+		return text
+	case 1:
+		return fmt.Sprintf("%s, %q", text, e.Example)
+	}
+	return fmt.Sprintf("%s, such as %q", text, e.Example)
+}
 
 func policyGroup(a *app) *cobra.Command {
 	var p access.Policy
-	var force bool
-	change := func(c *cobra.Command, done string, preview func(*access.Extras), f func(context.Context, *client.Conn, access.Policy) error) error {
+	var force, dryRun bool
+	change := func(c *cobra.Command, done string, edit func(*access.Extras, access.Policy), apply func(context.Context, *client.Conn, access.Policy) error) error {
 		return a.unbounded(c.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if err := checkTimeout(ctx, conn, p); err != nil {
-				return err
-			}
-			if p.Definition != nil {
-				overlaps, _ := declaration.Overlaps(ctx, conn, p) // Losses reports the same errors
-				a.sayAll("Warning", overlaps)
-			}
-			losses, err := declaration.Losses(ctx, conn, p, preview)
-			if err != nil { // a slow pattern or a shard without a leader must not keep a policy from being repaired
-				losses = append(losses, "it is unknown which messages the change deletes: "+err.Error())
-			}
-			if force || !a.Keyboard || !a.Terminal {
-				a.sayAll("Warning", losses)
-			} else if err := a.confirmLosses(ctx, losses); err != nil {
-				return err
-			}
-			if err := f(ctx, conn, p); err != nil {
-				return err
-			}
-			a.sayAll("Warning", declaration.TimeoutWarnings(ctx, conn, func(o access.Policy) bool { return o.Vhost == p.Vhost }))
-			skipped, _ := declaration.Skipped(ctx, conn, vhost.Name(p.Vhost)) // the change is made, and `ferry queue show` warns too
-			unbounded, _ := declaration.Unbounded(ctx, conn, vhost.Name(p.Vhost))
-			a.sayAll("Warning", slices.Concat(skipped, unbounded))
-			if p.Name == "" {
-				return a.done("vhost", p.Vhost, done)
-			}
-			return a.done("policy", p.Name, done)
+			return a.changePolicy(ctx, conn, policyChange{policy: p, force: force, dryRun: dryRun, done: done, edit: edit, apply: apply})
 		})
 	}
 	set := &cobra.Command{
@@ -65,7 +145,7 @@ func policyGroup(a *app) *cobra.Command {
 			if err := declaration.CheckPolicy(p); err != nil {
 				return usagef("policy set: %v", err)
 			}
-			return change(c, "set", func(x *access.Extras) { x.SetPolicy(p) }, declaration.SetPolicy)
+			return change(c, "set", (*access.Extras).SetPolicy, declaration.SetPolicy)
 		},
 	}
 	set.Flags().IntVar(&p.Priority, "priority", 0, "of the policies that match, only the highest counts")
@@ -75,7 +155,7 @@ func policyGroup(a *app) *cobra.Command {
 		Short: "Delete a policy, and update its queues",
 		RunE: func(c *cobra.Command, args []string) error {
 			p.Name = args[0]
-			return change(c, "deleted", func(x *access.Extras) { declaration.RemovePolicy(x, p) }, declaration.DeletePolicy)
+			return change(c, "deleted", func(x *access.Extras, p access.Policy) { declaration.RemovePolicy(x, p) }, declaration.DeletePolicy)
 		},
 	}
 	sync := &cobra.Command{
@@ -86,7 +166,7 @@ func policyGroup(a *app) *cobra.Command {
 			if err != nil {
 				return quoted("vhost", p.Vhost, err.Error())
 			}
-			return change(c, "updated", func(*access.Extras) {}, func(ctx context.Context, conn *client.Conn, _ access.Policy) error {
+			return change(c, "updated", func(*access.Extras, access.Policy) {}, func(ctx context.Context, conn *client.Conn, _ access.Policy) error {
 				return declaration.SyncPolicies(ctx, conn, v)
 			})
 		},
@@ -94,6 +174,7 @@ func policyGroup(a *app) *cobra.Command {
 	for _, c := range []*cobra.Command{set, remove, sync} {
 		c.Flags().StringVar(&p.Vhost, "vhost", "/", "its AMQP virtual host")
 		c.Flags().BoolVar(&force, "force", false, "do not ask before a change that deletes messages permanently")
+		c.Flags().BoolVar(&dryRun, "dry-run", false, "only show how many queues would change, and the warnings")
 	}
 	for _, c := range []*cobra.Command{set, remove} {
 		c.Flags().BoolVar(&p.Operator, "operator", false, "an operator policy, which limits the others")

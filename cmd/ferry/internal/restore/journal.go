@@ -128,7 +128,8 @@ func (r *Restore) findMissing(ctx context.Context) (failed error) {
 	j := r.journal
 	for _, q := range r.queues {
 		x := resource{kindQueue, q.Name}
-		switch now, err := r.conn.Queue(ctx, q.Name); {
+		now, err := r.conn.Queue(ctx, q.Name)
+		switch {
 		case errors.Is(err, client.ErrNotFound):
 			j.created[x], j.incomplete[x] = true, true
 		case err != nil:
@@ -137,7 +138,7 @@ func (r *Restore) findMissing(ctx context.Context) (failed error) {
 			q.OtherSettings = now.Settings != q.settings() || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter ||
 				now.DeadLetterTarget != q.InBackup.DeadLetterTarget || now.Rules != q.InBackup.Rules.OrNone()
 		}
-		q.Created = j.created[x]
+		q.Created, q.overflowed = j.created[x], now.Overflowed
 	}
 	r.walk(func(x resource) bool {
 		var err error

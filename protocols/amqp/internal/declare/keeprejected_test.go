@@ -67,9 +67,9 @@ func TestTheChangeToKeepRejectedDeletesNoDeadLetter(t *testing.T) {
 	require.NoError(t, c.expect("q", "nacked").Nack(false, true))
 	awaitLetters(t, n, "q", 2, 2)
 	lossesOf := func(definition string) []string {
-		losses, err := declaration.Losses(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) { x.SetPolicy(policyFor("", definition)) })
+		effects, err := declaration.Preview(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) { x.SetPolicy(policyFor("", definition)) })
 		require.NoError(t, err)
-		return losses
+		return effects.Losses
 	}
 	assert.Empty(t, lossesOf(keepRejected))
 	setPolicy(t, n.Conn, "", keepRejected)

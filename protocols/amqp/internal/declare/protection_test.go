@@ -144,9 +144,9 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 		c.sendAndReject("q") // it is dropped, as in RabbitMQ
 		require.Eventually(t, func() bool { q := infoOf(t, n, "q.dlq"); return q.Published == 2 && q.Acked > 0 }, amqptest.Patience, 10*time.Millisecond)
 		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready, kind)
-		losses, err := declaration.Losses(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) { x.Policies = nil })
+		effects, err := declaration.Preview(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) { x.Policies = nil })
 		require.NoError(t, err)
-		require.Equal(t, kind == "quorum", len(losses) > 0, "only a quorum queue drops it without the policy: %v", losses)
+		require.Equal(t, kind == "quorum", len(effects.Losses) > 0, "only a quorum queue drops it without the policy: %v", effects.Losses)
 		run(t, c.Channel, queue("failed", durable), bind("amq.fanout", "failed", ""))
 		c.expect("failed", "nacked")
 	}
@@ -170,11 +170,11 @@ func TestARejectedMessageThatAPolicyKeepsWaitsForARouteFromVersion6(t *testing.T
 			continue
 		}
 		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
-		losses, err := declaration.Losses(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) {
+		effects, err := declaration.Preview(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) {
 			declaration.RemovePolicy(x, access.Policy{Vhost: "/", Name: "cap", Operator: true})
 		})
 		require.NoError(t, err)
-		require.Contains(t, losses, `queue "q": drop_dead_letters: it has 1 dead letter, and those that wait for a route can be deleted permanently`)
+		require.Contains(t, effects.Losses, `queue "q": drop_dead_letters: it has 1 dead letter, and those that wait for a route can be deleted permanently`)
 		run(t, c.Channel, bind("amq.direct", "failed", "q"))
 		require.Eventually(t, func() bool { return infoOf(t, n, "failed").Ready == 1 }, amqptest.Patience, 10*time.Millisecond)
 	}
