@@ -146,7 +146,7 @@ func TestDamagedIndexFileIsFoundInTheBackground(t *testing.T) {
 		t.Skip("long")
 	}
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
-		b, l := newQueueSim(t, 2000, withIndexFiles)
+		b, l := newQueueSim(t, 2000, checkingOften(withIndexFiles))
 		defer b.close()
 		require.NoError(t, damage(b.snaps(l), b.sharedIndexFile(l)))
 		time.Sleep(2 * checkPauseMin)

@@ -101,6 +101,8 @@ type GroupOptions struct {
 	// (default 64 MiB).
 	BodyBytes int64
 
+	checkEvery time.Duration // snapshot.Options.CheckEvery, which only tests shorten
+
 	// FreeDisk returns how many more bytes the disk with the stores takes. It may be called from any
 	// goroutine, and costs a system call. Default: the disk is never full.
 	FreeDisk func() FreeDisk

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -100,7 +101,8 @@ func NewScheduler(store *Store, o SchedulerOptions) *Scheduler {
 func (s *Scheduler) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	if store := s.store; store.files != nil {
-		checker := &bodyChecker{state: store.opts.State, files: store.files, growth: store.growth, metrics: store.opts.Metrics}
+		checker := &bodyChecker{state: store.opts.State, files: store.files, growth: store.growth, metrics: store.opts.Metrics,
+			every: cmp.Or(store.opts.CheckEvery, checkEvery)}
 		loops.Go(func() { checker.run(ctx) })
 	}
 	if s.opts.LogBytes != nil {
