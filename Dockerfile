@@ -14,7 +14,7 @@ RUN head=$(sed 's/^ref: //' .git/HEAD 2>/dev/null); \
     commit=$({ cat ".git/$head" || grep " $head\$" .git/packed-refs || echo "$head"; } 2>/dev/null | grep -oE '^[0-9a-f]{12}'); \
     CGO_ENABLED=0 GOARCH=$TARGETARCH go build -buildvcs=false -trimpath -gcflags=all=-dwarf=false -tags slim \
         -ldflags "-s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Commit=$commit" -o /out/ferry ./cmd/ferry && \
-    sh scripts/container/root.sh /out/root
+    GOARCH=$TARGETARCH sh scripts/container/root.sh /out/root
 
 # BusyBox has sh, wget and nc, which health checks use. The stand-ins for bash and curl are last in PATH,
 # so that those of another base image win.
@@ -29,7 +29,7 @@ ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/lib
     FERRY_HTTP=0.0.0.0:7702
 VOLUME /data
 EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704 5672 15672 9324 9325
-HEALTHCHECK --interval=2s --timeout=3s --start-period=20s --retries=5 CMD ["/ferry", "health"]
+HEALTHCHECK --interval=2s --timeout=3s --start-period=20s --retries=5 CMD ["/usr/libexec/ferry/health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/ferry"]
 # This runs `dev`, or `server` if the container has the settings or the data of one.

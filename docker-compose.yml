@@ -43,12 +43,6 @@ x-node: &node
     certificates: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 20s
-  healthcheck:
-    test: ["CMD", "/ferry", "health"]
-    interval: 2s
-    timeout: 3s
-    retries: 5
-    start_period: 20s
 
 services:
   # Makes the certificates and keys unless ./secure has files, and gives them to the owner of this

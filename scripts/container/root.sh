@@ -6,6 +6,8 @@ umask 022
 root=${1:?usage: $0 DIRECTORY}
 mkdir -p "$root"
 cp "$(dirname "$0")/THIRD-PARTY.txt" "$root"
+CGO_ENABLED=0 GOOS=linux go build -buildvcs=false -trimpath -gcflags=all=-dwarf=false -ldflags '-s -w' \
+	-o "$root/usr/libexec/ferry/health" "$(dirname "$0")/health/main.go"
 cd "$root"
 
 # As in RabbitMQ's image, a container may run as any user.
