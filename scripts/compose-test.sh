@@ -96,12 +96,19 @@ commit=$(git rev-parse HEAD | cut -c 1-12)
 cd "$work/clone"
 [ "$(id -u)" != 0 ] || chown 1234:1234 . # most clones do not belong to root
 
-example=$(awk '/^```/ { if (code) exit; code = 1; next } code' docs/operations/compose.md)
-eval "$(echo "$example" | sed 's/^docker compose /compose /')" </dev/null
+# example HEADING: runs the first example under a heading of the manual.
+example() {
+	eval "$(awk -v heading="$1" '$0 == heading { found = 1 } found && /^```/ { if (code) exit; code = 1; next } code' docs/operations/compose.md |
+		sed 's/^docker compose /compose /')" </dev/null
+}
+
+example '# Docker Compose'
 [ "$(compose run --rm -T client ferry consume orders </dev/null)" = "two chairs" ] || fail "the message of the manual did not arrive"
 healthy node1 node2 node3
 echo "compose-test: three nodes are healthy"
 
+example '## Renew certificates'
+logged 'certificates reloaded'
 [ "$(find secure -exec stat -c %u:%g {} + | sort -u)" = "$(stat -c %u:%g .)" ] || fail "the owner of the clone does not own ./secure"
 [ -z "$(find secure -type f ! -name '*.pem' -perm /077)" ] || fail "other users can read keys in ./secure"
 export FERRY_CREDENTIALS=secure/admin.cred

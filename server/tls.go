@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -44,6 +45,7 @@ type security struct {
 
 	notReloaded  atomic.Value // string: why the last reload failed, or ""
 	expiryLogged time.Time
+	users        certificateWatch
 }
 
 // loadSecurity reads the certificates and cluster keys. The caller closes refusals.
@@ -74,7 +76,7 @@ func loadSecurity(c *config.Config, log *slog.Logger) (_ *security, err error) {
 		return s, nil
 	}
 	if s.holder, err = certs.NewHolder(certs.Files{Cert: c.TLSCert, Key: c.TLSKey, CA: c.TLSCA}, c.Node); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrSecurity, err)
+		return nil, fmt.Errorf("%w: %w", ErrSecurity, s.withRemedy(err))
 	}
 	s.tls = transport.NewTLS(s.holder, c.TLS != config.TLSAccept)
 	s.tls.Keyless = c.ClusterKeyFile == ""
@@ -111,9 +113,10 @@ func (s *security) reload(n *node) {
 	if s.tls == nil {
 		return
 	}
-	if closed := s.tls.CloseUntrusted(); closed > 0 {
-		s.log.Warn("closed connections whose certificates are not trusted any more", "connections", closed)
+	if closed, users := s.tls.CloseUntrusted(); closed > 0 {
+		s.log.Warn("closed connections whose certificates are not trusted any more", "connections", closed, "users", loggedUsers(users))
 	}
+	s.users.follow(s.tls.TakeUserCertificates(), time.Now(), s.log)
 	s.logExpiry()
 }
 
@@ -158,12 +161,48 @@ func (s *security) expiry() (problem, advice string) {
 	if s.holder == nil || time.Until(s.holder.Expires()) > expiryWarning {
 		return "", ""
 	}
-	return "the certificate or its CA is only valid until " + s.holder.Expires().UTC().Format(time.RFC3339),
-		"renew it (" + remedy.Ferry("secure cert", s.conf.Node).String() + ") and replace the files, without a restart"
+	problem = "the certificate or its CA is only valid until "
+	if time.Now().After(s.holder.Expires()) {
+		problem = "new connections fail, because the certificate or its CA expired at "
+	}
+	return problem + s.holder.Expires().UTC().Format(time.RFC3339), s.renewal() + ", without a restart"
 }
 
+// expiries returns one warning for the certificates of the node and of its users, or "".
+func (s *security) expiries() (problem, advice string) {
+	problem, advice = s.expiry()
+	switch users := s.users.problem(); {
+	case users == "":
+		return problem, advice
+	case problem == "":
+		return users, userCertificateRemedy
+	default:
+		return problem + "; " + users, advice + "; then " + userCertificateRemedy
+	}
+}
+
+func (s *security) renewal() string {
+	return "renew it (" + remedy.Ferry("secure cert", s.conf.Node).String() + ") and replace the files"
+}
+
+// withRemedy adds the way out to an error about the dates of the node's certificate.
+func (s *security) withRemedy(err error) error {
+	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
+	case !ok || invalid.Reason != x509.Expired:
+		return err
+	case time.Now().Before(invalid.Cert.NotBefore):
+		return fmt.Errorf("%w: correct the clock of this machine, or of the one that made the certificate", err)
+	case invalid.Cert.IsCA:
+		return fmt.Errorf("%w: change the CA, see docs/operations/tls.md#change-the-ca", err)
+	}
+	return fmt.Errorf("%w: %s, see docs/operations/tls.md#renew-certificates", err, s.renewal())
+}
+
+// logExpiry logs the warning once a day, and when the certificate expires.
 func (s *security) logExpiry() {
-	if problem, remedy := s.expiry(); problem != "" && time.Since(s.expiryLogged) >= day {
+	end := s.holder.Expires()
+	justEnded := time.Now().After(end) && !s.expiryLogged.After(end)
+	if problem, remedy := s.expiry(); problem != "" && (justEnded || time.Since(s.expiryLogged) >= day) {
 		s.log.Warn(problem+": "+remedy, "warning", warningExpiry)
 		s.expiryLogged = time.Now()
 	}
@@ -187,6 +226,7 @@ func (n *node) collectSecurity(ch chan<- prometheus.Metric) {
 	if h := n.security.holder; h != nil {
 		ch <- prometheus.MustNewConstMetric(certificateDaysDesc, prometheus.GaugeValue, float64(time.Until(h.Expires()))/float64(day))
 	}
+	n.security.users.collect(ch)
 	if id := n.security.currentSQSKey().ID; id != "" {
 		ch <- prometheus.MustNewConstMetric(sqsKeyDesc, prometheus.GaugeValue, 1, id)
 	}

@@ -75,7 +75,7 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	if problem := n.disk.otherFiles(); problem != "" {
 		add(warningOtherFiles, problem, "move those files, such as logs, to another disk, or give the data directory a volume of its own")
 	}
-	if problem, remedy := n.security.expiry(); problem != "" {
+	if problem, remedy := n.security.expiries(); problem != "" {
 		add(warningExpiry, problem, remedy)
 	}
 	if problem := n.tokens.problem(); problem != "" {

@@ -36,14 +36,24 @@ type TLS struct {
 
 	mu   sync.Mutex
 	open map[*recordConn][]*x509.Certificate // the other side's certificates, or nil
+	used map[UserCertificate]bool            // in handshakes since the last TakeUserCertificates
 }
+
+// UserCertificate describes the certificate of a user.
+type UserCertificate struct {
+	User                string
+	NotBefore, NotAfter time.Time
+}
+
+// usedMax is the number of certificates that TLS remembers besides those of open connections.
+const usedMax = 4096
 
 // NewTLS returns the TLS of a node. If it is not required, the node also accepts plain
 // connections, and dials plain ones to nodes without TLS.
 func NewTLS(holder *certs.Holder, required bool) *TLS {
 	turns := max(1, runtime.GOMAXPROCS(0)/2)
 	return &TLS{
-		holder: holder, required: required, open: map[*recordConn][]*x509.Certificate{},
+		holder: holder, required: required, open: map[*recordConn][]*x509.Certificate{}, used: map[UserCertificate]bool{},
 		clientTurns: make(chan struct{}, turns), nodeTurns: make(chan struct{}, turns),
 	}
 }
@@ -111,7 +121,35 @@ func (t *TLS) accept(nc net.Conn, first []byte, deadline time.Time, oldest uint1
 		return nil, fmt.Errorf("TLS handshake: %w", err)
 	}
 	records.established = true
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.used) < usedMax {
+		addUserCertificate(t.used, t.open[records])
+	}
 	return c, nil
+}
+
+// addUserCertificate adds the first certificate of chain to a set, if it is a user's.
+func addUserCertificate(set map[UserCertificate]bool, chain []*x509.Certificate) {
+	if len(chain) == 0 {
+		return
+	}
+	if role := certs.RoleOf(chain[0]); role.Kind == certs.KindUser {
+		set[UserCertificate{role.Name, chain[0].NotBefore.UTC(), chain[0].NotAfter.UTC()}] = true
+	}
+}
+
+// TakeUserCertificates returns the certificates of the users who are connected, or have connected
+// since the last call.
+func (t *TLS) TakeUserCertificates() []UserCertificate {
+	t.mu.Lock()
+	open, used := maps.Clone(t.open), t.used
+	t.used = map[UserCertificate]bool{}
+	t.mu.Unlock()
+	for _, chain := range open {
+		addUserCertificate(used, chain)
+	}
+	return slices.Collect(maps.Keys(used))
 }
 
 // awaitTurn limits the handshakes that compute at once, so that thousands of reconnecting clients
@@ -158,12 +196,13 @@ func (t *TLS) forget(c *recordConn) {
 }
 
 // CloseUntrusted closes the connections whose certificates fail certs.Holder.Recheck, and returns
-// their number.
-func (t *TLS) CloseUntrusted() (closed int) {
+// their number and the certificates of their users.
+func (t *TLS) CloseUntrusted() (closed int, users []UserCertificate) {
 	t.mu.Lock()
 	open := maps.Clone(t.open)
 	t.mu.Unlock()
 	trusted := map[string]bool{} // many connections share a certificate
+	untrusted := map[UserCertificate]bool{}
 	var key []byte
 	for c, chain := range open {
 		if len(chain) == 0 {
@@ -179,9 +218,10 @@ func (t *TLS) CloseUntrusted() (closed int) {
 		if !trusted[string(key)] {
 			c.Close()
 			closed++
+			addUserCertificate(untrusted, chain)
 		}
 	}
-	return closed
+	return closed, slices.Collect(maps.Keys(untrusted))
 }
 
 // refusal returns why an accepted connection may not be of the kind, or nil. A certificate

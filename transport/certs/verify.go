@@ -84,6 +84,9 @@ func verifyPeer(chain []*x509.Certificate, roots *x509.CertPool, at time.Time) e
 		usages = append(usages, x509.ExtKeyUsageServerAuth)
 	}
 	_, err := verifyChain(chain, roots, at, usages...)
+	if role := RoleOf(chain[0]); err != nil && role != (Role{}) {
+		return fmt.Errorf("%w (it names %s %s)", err, role.Kind, role.Name)
+	}
 	return err
 }
 

@@ -175,6 +175,20 @@ groups:
           summary: "the certificate of {{ $labels.instance }} expires within {{ $value }} days"
           description: "The node's certificate or CA expires soon. Renew it, or nothing will be able to connect. See docs/operations/tls.md#renew-certificates"
 
+      - alert: FerryCertificateExpires
+        expr: ceil(min by (job) (ferry_server_user_certificate_days_left)) > 7
+        labels: {severity: warning, holder: user}
+        annotations:
+          summary: "a user's certificate expires within {{ $value }} days"
+          description: "A user's certificate expires soon, and its clients will be locked out. The nodes' logs name the user. See docs/operations/tls.md#renew-certificates"
+
+      - alert: FerryCertificateExpires
+        expr: ceil(min by (job) (ferry_server_user_certificate_days_left)) <= 7
+        labels: {severity: critical, holder: user}
+        annotations:
+          summary: "a user's certificate {{ if gt $value 0.0 }}expires within {{ $value }} days{{ else }}has expired{{ end }}"
+          description: "A user's certificate expires soon, and its clients will be locked out. The nodes' logs name the user. See docs/operations/tls.md#renew-certificates"
+
       - alert: FerryTokenExpires
         expr: ceil(min by (job) (ferry_server_token_days_left)) > 7
         labels: {severity: warning}

@@ -457,6 +457,21 @@ tests:
         eval_time: 3m
         exp_alerts: []
 
+  - name: a user's certificate that expires, and is renewed
+    interval: 1m
+    input_series:
+      - {series: 'ferry_server_user_certificate_days_left{job="ferry",instance="n1"}', values: '29.5 6.5 stale'}
+    alert_rule_test:
+      - alertname: FerryCertificateExpires
+        eval_time: 0m
+        exp_alerts: [{exp_labels: {severity: warning, holder: user, job: ferry}, exp_annotations: {summary: "a user's certificate expires within 30 days",
+            description: &UserCertificateExpires "A user's certificate expires soon, and its clients will be locked out. The nodes' logs name the user. See docs/operations/tls.md#renew-certificates"}}]
+      - alertname: FerryCertificateExpires
+        eval_time: 1m
+        exp_alerts: [{exp_labels: {severity: critical, holder: user, job: ferry}, exp_annotations: {summary: "a user's certificate expires within 7 days",
+            description: *UserCertificateExpires}}]
+      - {alertname: FerryCertificateExpires, eval_time: 2m, exp_alerts: []}
+
   - name: an open node, certificates that expire, and one that is renewed
     interval: 1m
     input_series:
