@@ -74,7 +74,7 @@ func describedMetrics(s *Supervisor) map[string]bool {
 		s.base.Describe(descs)
 		node.registry.Describe(descs)
 		// Their collectors describe these only while they have a value.
-		for _, d := range []*prometheus.Desc{certificateDaysDesc, clusterKeyDesc, sqsKeyDesc, tokenDaysDesc, issuerKeysDesc, lastBackupDesc} {
+		for _, d := range []*prometheus.Desc{certificateDaysDesc, clusterKeyDesc, sqsKeyDesc, userCertificateDaysDesc, tokenDaysDesc, issuerKeysDesc, lastBackupDesc} {
 			descs <- d
 		}
 	}()
