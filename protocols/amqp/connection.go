@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Times after a connection has failed or is lost. A client that closes in order gets all the time that its
@@ -65,6 +66,8 @@ type connection struct {
 	streak   *streak       // or nil; likewise
 	mayAck   bool          // the client has asked for messages that it must ack; likewise
 
+	renewals chan access.Principal // from the reader to endWithJWT; nil without a JWT
+
 	transacts atomic.Bool // a channel has asked for transactions
 	mustRead  atomic.Bool // a channel has asked for those, for confirms or for messages
 
@@ -103,6 +106,12 @@ type connection struct {
 func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	p := h.port
 	c := &connection{agreement: h.agreement, port: p, socket: s, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
+	if hasJWT(c.principal) {
+		if timeLeft(c.principal) <= 0 {
+			return nil, c.peer.refuse(errExpired)
+		}
+		c.renewals = make(chan access.Principal)
+	}
 	c.ending, c.end = newSignal()
 	c.hurried, c.hurry = newSignal()
 	c.deaf, c.markDeaf = newSignal()
@@ -123,7 +132,7 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	ctx, cancel := context.WithTimeout(p.stopping, openTimeout)
 	defer cancel()
 	c.session, err = p.connect(ctx, sessionOptions{
-		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote, memory: c.accounts.idle,
+		port: p.o, shared: c.shared, principal: withoutExpiry(c.principal), remote: c.peer.remote, memory: c.accounts.idle,
 		name:     textIn(c.properties, "connection_name"),
 		channels: c.channels.count, channelMax: int(c.channelMax), blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
 	})
@@ -153,6 +162,9 @@ func (c *connection) run() {
 	defer c.accounts.close()
 	defer context.AfterFunc(c.port.stopping, func() { c.fail(errStopping, 0) })()
 	var running sync.WaitGroup
+	if hasJWT(c.principal) {
+		running.Go(c.endWithJWT)
+	}
 	read, hasRead := newSignal()
 	running.Go(func() {
 		defer hasRead()

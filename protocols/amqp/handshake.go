@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
@@ -180,6 +181,9 @@ func (h *handshake) start(s *socket) error {
 		return err
 	}
 	ok, err := expect[*frame.ConnectionStartOk](h)
+	if e, is := errors.AsType[*frame.Error](err); is && strings.Contains(e.Text, "frame_too_large") {
+		e.Text += "; if the password is a JWT, let the issuer put fewer groups or claims into it"
+	}
 	if err != nil {
 		return err
 	}

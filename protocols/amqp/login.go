@@ -20,6 +20,7 @@ import (
 // The texts of refusals never repeat the client's response: it may be a secret.
 var (
 	errResponse      = errors.New("the response does not fit the mechanism")
+	errExpired       = errors.New("the JWT has expired during the handshake")
 	errNoCertificate = errors.New("the mechanism EXTERNAL needs TLS and the certificate of a user")
 )
 
@@ -69,7 +70,7 @@ func (p peer) login(mechanism, response string) (who access.Principal, name stri
 		return who, "", p.refuse(err)
 	}
 	who, err = p.loginWithPassword(name, password)
-	if who.Identity.Issuer != "" {
+	if hasJWT(who) {
 		name = who.User // a name beside a JWT is not verified, so it must not pass as the property user-id
 	}
 	return who, name, err
@@ -89,7 +90,7 @@ func (p peer) checkRenewal(was, is access.Principal) error {
 }
 
 func describeLogin(p access.Principal) string {
-	if p.Identity.Issuer == "" {
+	if !hasJWT(p) {
 		return p.User
 	}
 	return fmt.Sprintf("%s (%s at %s)", p.User, p.Identity.Subject, p.Identity.Issuer)

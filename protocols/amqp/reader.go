@@ -208,7 +208,7 @@ func (c *connection) updateSecret(secret string) error {
 		if err != nil {
 			return frame.Errorf(frame.NotAllowed, "New secret was refused: %v", err)
 		}
-		c.session.relogin(who)
+		c.renew(who)
 	}
 	c.out.send(0, nil, &frame.ConnectionUpdateSecretOk{})
 	return nil

@@ -139,6 +139,9 @@ func (s *scene) Login(name string, password access.Secret, confidential bool, re
 	case "slow":
 		time.Sleep(slowTime)
 		name = "guest"
+	case "jwt": // the password is its life
+		life, err := time.ParseDuration(password.Reveal())
+		return access.Principal{User: name, Identity: access.Identity{Issuer: "issuer", Expires: time.Now().Add(life).Unix()}}, err
 	case "guessed":
 		return access.Principal{}, &transport.Error{Code: api.CodeDenied, Message: "try again", RetryAfterMs: 1000}
 	}
@@ -211,7 +214,7 @@ func (s fakeSession) waits(m *frame.BasicPublish, _ []byte) bool {
 	return true
 }
 
-func (s fakeSession) relogin(access.Principal) {}
+func (s fakeSession) relogin(access.Principal) { s.note("relogin") }
 
 func (s fakeSession) wait(stop <-chan struct{}) *frame.Error {
 	<-stop

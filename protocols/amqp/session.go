@@ -39,7 +39,7 @@ const (
 // session is the side of a connection that faces the broker. Tests of the protocol replace it.
 type session interface {
 	open(*channel.Link) handler
-	// relogin goes on with another token of the same user.
+	// relogin goes on with another token of the same user. For JWTs, see expiry.go.
 	relogin(access.Principal)
 	// blockedBy is client.Conn.BlockedBy.
 	blockedBy(name string) api.Cause
