@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
@@ -93,6 +94,16 @@ func (c *caller) close() {
 	if c.release != nil {
 		c.release()
 	}
+}
+
+// loggedOut reports whether the user, token or sign-in has ended since the request. Any goroutine may call it.
+func (c *caller) loggedOut() bool {
+	users := c.console.o.Users
+	if users == nil {
+		return false
+	}
+	rules := users.Rules() // they are closed while the node does not know the users, which passes
+	return rules != access.ClosedRules() && !rules.Valid(c.principal, time.Now())
 }
 
 // moves reports whether the user may edit the messages of a queue.

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -23,7 +24,10 @@ const (
 	jobsMax    = 20
 	jobTime    = time.Hour
 	redriveMax = 100_000 // messages a second
+	loginCheck = time.Second
 )
+
+var errJobLoggedOut = errors.New("the login that started it has ended, so redrive the remaining dead letters again")
 
 func mayRedrive(c *caller, on url.Values) bool {
 	return mayMove(c, on) && c.may(access.Publish, cmp.Or(on.Get("died-in"), on.Get("queue")))
@@ -74,7 +78,7 @@ func redrive(t *task) (outcome, error) {
 		r, err := t.conn.Redrive(t.ctx, o)
 		return done("The redrive has ended."), cmp.Or(err, r.Errors[e.IDs[0]])
 	}
-	if !t.by.console.jobs.start(t.conn, t.by.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+t.by.title(o.From), o) {
+	if !t.by.console.jobs.start(t.conn, t.by.release, t.by.loggedOut, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+t.by.title(o.From), o) {
 		return outcome{}, fmt.Errorf("%d redrives are running already", jobsMax)
 	}
 	t.by.release = nil
@@ -125,7 +129,7 @@ func (j *jobs) stop() {
 }
 
 // start reports whether it has started a job, which then calls release at its end.
-func (j *jobs) start(conn *client.Conn, release func(), title string, o client.RedriveOptions) bool {
+func (j *jobs) start(conn *client.Conn, release func(), loggedOut func() bool, title string, o client.RedriveOptions) bool {
 	x := &job{Title: title, Total: len(o.IDs), queue: o.From}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -142,10 +146,22 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 	o.Waiting = func(why string) { change(func() { x.Waiting = why }) }
 	ctx, cancel := context.WithTimeout(context.Background(), jobTime)
 	x.cancel = cancel
+	j.running.Go(func() { // without a login, the client would dial until the job's time is over
+		defer cancel()
+		for ctx.Err() == nil && !loggedOut() {
+			select {
+			case <-time.After(loginCheck):
+			case <-ctx.Done():
+			}
+		}
+	})
 	j.running.Go(func() {
 		defer release()
 		defer cancel()
 		result, err := conn.Redrive(ctx, o)
+		if err != nil && loggedOut() {
+			err = errJobLoggedOut
+		}
 		change(func() { x.Ended, x.Done, x.Result = true, result.Moved, redriveText(result, err) })
 	})
 	return true
