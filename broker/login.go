@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/text/jwt"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -157,7 +158,11 @@ func (b *Broker) LoginFailed(user string, protocol Protocol, remote string, why 
 
 func (b *Broker) loginFailed(p access.Principal, protocol Protocol, remote string, why error) {
 	b.metrics.failedLogins.WithLabelValues(string(protocol)).Inc()
-	b.Audit(AuditEvent{User: p.User, Identity: p.Identity, Address: remote, Protocol: protocol, Op: "login", Code: api.CodeDenied, Detail: why.Error()})
+	detail := why.Error()
+	if e, ok := errors.AsType[*jwt.UnmatchedError](why); ok {
+		detail += "; received: " + e.Claims
+	}
+	b.Audit(AuditEvent{User: p.User, Identity: p.Identity, Address: remote, Protocol: protocol, Op: "login", Code: api.CodeDenied, Detail: detail})
 }
 
 // verifyRole returns the principal of a client without a token: the user of its certificate, or the anonymous

@@ -86,6 +86,11 @@ func dialWith(ctx context.Context, addr string, o *options, wake chan struct{}, 
 	if err := o.checkUse(credentials, addr); err != nil {
 		return nil, err
 	}
+	for _, secret := range []string{credentials.Token.Reveal(), credentials.Password.Reveal()} {
+		if err := jwt.CheckSize(secret); err != nil && jwt.Is(secret) { // the node would only say that the frame is too large
+			return nil, localError(api.CodeDenied, "hello", addr, err.Error(), nil)
+		}
+	}
 	began := time.Now()
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

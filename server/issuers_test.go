@@ -65,6 +65,7 @@ func TestARefusedJWTLeavesItsCauseInTheLogAndLocksNobodyOut(t *testing.T) {
 		"wrong signature":                people.SignWith(jose.ES256, jose.JSONWebKey{Key: foreign.Key().Key, KeyID: people.Key().KeyID}, nil),
 		`matches the JWT of \"stranger`:  people.Token(claims{"sub": "stranger"}),
 		`matches the JWT of \"pod`:       people.Token(claims{"sub": "pod"}), // the other issuer's rule
+		`received: sub is [\"odd\"]`:     people.Token(claims{"sub": "odd"}),
 		"gone of the JWT does not exist": people.Token(claims{"sub": "leaver"}),
 	} {
 		require.Error(t, logIn(token), cause)

@@ -151,6 +151,29 @@ func TestAMQPHoldsAJWTToItsUserAndSubject(t *testing.T) {
 	amqptest.RequireError(t, n.DialAs("", token, "").UpdateSecret(n.token("a", time.Hour), ""), amqp.ConnectionForced, "cannot be checked now")
 }
 
+func TestARenewedAMQPConnectionEndsWithItsUser(t *testing.T) {
+	t.Parallel()
+	n := startJWTNode(t)
+	conn := n.DialAs("", n.token("a", time.Hour), "")
+	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
+	require.NoError(t, conn.UpdateSecret(n.token("a", 2*time.Hour), ""))
+	_, err := n.Conn.ChangeAccess(t.Context(), func(d *access.Document) error {
+		d.Remove("ops")
+		return nil
+	})
+	require.NoError(t, err)
+	amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.ConnectionForced, "user ops")
+}
+
+func TestAJWTAboveTheLoginFrameIsNamed(t *testing.T) {
+	t.Parallel()
+	n := startJWTNode(t)
+	file := n.Credentials(n.issuer.Token(oidctest.Claims{"groups": strings.Repeat("g", 20<<10)}))
+	_, err := client.Dial(t.Context(), n.NativeURL, client.WithCredentials(file))
+	require.ErrorIs(t, err, client.ErrDenied)
+	require.ErrorContains(t, err, "the JWT is too large")
+}
+
 func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 	t.Parallel()
 	n, ctx := startJWTNode(t), t.Context()
@@ -164,6 +187,11 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 	file := n.Credentials(short)
 	native, idle, renewed := n.Connect(client.WithCredentials(file)), n.DialAs("", short, ""), n.DialAs("", short, "")
 	closed := idle.NotifyClose(make(chan *amqp.Error, 1))
+	declareOwn := func(conn *amqp.Connection) {
+		_, err := amqptest.Channel(t, conn).QueueDeclare("own", false, false, true, false, nil)
+		require.NoError(t, err)
+	}
+	declareOwn(idle)
 	require.NoError(t, os.Rename(n.Credentials(long), file))
 
 	ch := amqptest.Channel(t, renewed)
@@ -181,6 +209,7 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 
 	require.Contains(t, n.want(http.StatusUnauthorized, "POST", "/v1/queues/q/take?wait_ms=50000", "Bearer "+short), "expired")
 	amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.ConnectionForced, "the JWT has expired")
+	declareOwn(renewed)
 	require.Eventually(t, func() bool {
 		id, err := native.Identity(ctx)
 		return err == nil && id.Login == client.LoginOIDC && time.Until(id.TokenExpires) > time.Minute

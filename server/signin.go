@@ -79,7 +79,15 @@ func flowRefusal(err error) error {
 	case undecided:
 		return &console.Refusal{Status: http.StatusServiceUnavailable, Reason: e.Message}
 	case err != nil:
-		return &console.Refusal{Status: http.StatusUnauthorized, Reason: err.Error()}
+		return causedRefusal{&console.Refusal{Status: http.StatusUnauthorized, Reason: err.Error()}, err}
 	}
 	return nil
 }
+
+// causedRefusal keeps the cause of a refusal, from which the audit log takes more than the page shows.
+type causedRefusal struct {
+	*console.Refusal
+	cause error
+}
+
+func (r causedRefusal) Unwrap() []error { return []error{r.Refusal, r.cause} }

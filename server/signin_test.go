@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/oauth2"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/internal/testkit/oidctest"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -88,6 +89,7 @@ func TestSignInAcrossNodes(t *testing.T) {
 			log, _ = os.ReadFile(b.conf.AuditLog)
 			return strings.Contains(string(log), cause)
 		}, time.Minute, 10*time.Millisecond, cause)
+		require.NotContains(t, page, "received:", "only the log tells what the rules look at")
 		require.NotRegexp(t, "SECRET|eyJ", page+string(log))
 		require.Contains(t, b.want(http.StatusUnauthorized, "/console/"), ">Sign in</a>")
 		return page
@@ -134,6 +136,7 @@ func TestSignInAcrossNodes(t *testing.T) {
 	refused(http.StatusUnauthorized, p.begin(a, "", nil), "user ops does not exist")
 	log, err := os.ReadFile(b.conf.AuditLog)
 	require.NoError(t, err)
+	require.Contains(t, string(log), `sub is [\"other\"]`)
 	require.True(t, slices.ContainsFunc(strings.Split(string(log), "\n"), func(line string) bool {
 		return strings.Contains(line, `"op":"login","name":"","outcome":"ok"`) && strings.Contains(line, "@example.com")
 	}), "the audit log names the person: %s", log)
@@ -179,4 +182,18 @@ func TestSignInEndsWithItsRuleOrIssuer(t *testing.T) {
 			start(t, c.flags).with("Cookie", cookie.Name+"="+cookie.Value).waitFor("/console/", c.want)
 		})
 	}
+}
+
+func TestARedriveSaysThatItsLoginHasEnded(t *testing.T) {
+	t.Parallel()
+	n := startConsoleNode(t, "write")
+	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
+	n.publish("orders", "a", "b")
+	n.kill("orders", func(string) string { return "bad" })
+	withNewToken := func() *consoleNode {
+		return n.with("Authorization", "Bearer "+n.addUser(&access.User{Name: "ops", Admin: true}))
+	}
+	status, text := withNewToken().post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: bad"}, "rate": {"0.001"}})
+	require.Equal(t, http.StatusSeeOther, status, text)
+	withNewToken().waitFor("/console/dead/orders.dlq", "the login that started it has ended")
 }

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
+	"sync"
 
 	"golang.org/x/oauth2"
 
@@ -18,11 +18,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-const (
-	// stepsMax limits the sign-ins that wait for the issuer, because anyone can begin one.
-	stepsMax        = 32
-	exchangeTimeout = 5 * time.Second
-)
+// stepsMax limits the sign-ins that wait for the issuer, because anyone can begin one.
+const stepsMax = 32
 
 // CodeFlow signs people in by the authorization code flow with PKCE. It keeps nothing between Begin and Finish:
 // a sign-in has one secret, which is PKCE's verifier, and its state and nonce are hashes of that secret.
@@ -32,6 +29,7 @@ type CodeFlow struct {
 	issuer   *issuer
 	callback string
 	steps    chan struct{} // has an element for each running Begin and Finish
+	unnamed  sync.Once     // see issuer.admit
 }
 
 // CodeFlow returns the flow of the issuer that has a client ID, or nil.
@@ -54,7 +52,7 @@ func (f *CodeFlow) Begin(ctx context.Context) (address, state string, secret acc
 	default:
 		return "", "", secret, errManySteps
 	}
-	c, err := f.config(ctx)
+	c, _, err := f.config(ctx)
 	if err != nil {
 		return "", "", secret, unavailable(err)
 	}
@@ -82,62 +80,74 @@ func (f *CodeFlow) Finish(ctx context.Context, query url.Values, secret access.S
 	default:
 		return none, errManySteps
 	}
-	t, err := f.exchange(ctx, query.Get("code"), secret)
+	g, err := f.exchange(ctx, query.Get("code"), secret)
 	if err != nil {
 		return none, err
 	}
-	switch p, err := f.issuer.verify(ctx, t, f.issuer.ClientID); {
+	t := g.id
+	switch _, err := f.issuer.verify(ctx, t, f.issuer.ClientID); {
 	case err != nil:
 		return none, err
 	case t.all["nonce"] != derive("nonce", secret):
 		return none, errors.New("wrong nonce: the ID token belongs to another sign-in")
 	case t.all["azp"] != nil && t.all["azp"] != f.issuer.ClientID:
 		return none, errors.New("the ID token was issued to another client (azp)")
-	default:
-		return p, nil
 	}
+	var infoErr error
+	if f.issuer.userFor(t.all) == "" {
+		infoErr = f.issuer.addUserInfo(ctx, g)
+	}
+	p, err := f.issuer.admit(t, &f.unnamed)
+	if infoErr != nil { // nothing was added, so still no rule matches
+		return none, fmt.Errorf("%w, and the provider's UserInfo endpoint has failed: %.200v", err, infoErr)
+	}
+	return p, err
 }
 
-// exchange returns the ID token for a code.
-func (f *CodeFlow) exchange(ctx context.Context, code string, secret access.Secret) (*token, error) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
-	defer cancel()
-	c, err := f.config(ctx)
+// grant is what the issuer gives for a code.
+type grant struct {
+	id          *token
+	accessToken access.Secret
+	userInfo    string // the endpoint that takes accessToken, or ""
+}
+
+// exchange returns the tokens for a code.
+func (f *CodeFlow) exchange(ctx context.Context, code string, secret access.Secret) (none grant, _ error) {
+	c, userInfo, err := f.config(ctx)
 	if err != nil {
-		return nil, unavailable(err)
+		return none, unavailable(err)
 	}
-	client := *f.issuer.client // a redirect would take the secrets elsewhere
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	answer, err := c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, &client), code, oauth2.VerifierOption(secret.Reveal()))
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	answer, err := c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, f.issuer.clientForSecrets()), code, oauth2.VerifierOption(secret.Reveal()))
 	switch e, answered := errors.AsType[*oauth2.RetrieveError](err); {
 	case answered && e.ErrorCode != "" && e.Response.StatusCode < http.StatusInternalServerError:
-		return nil, refusal(e.ErrorCode, e.ErrorDescription, code, secret.Reveal(), c.ClientSecret)
+		return none, refusal(e.ErrorCode, e.ErrorDescription, code, secret.Reveal(), c.ClientSecret)
 	case answered: // the text of e has the whole body
-		return nil, unavailable(fmt.Errorf("its token endpoint answers %d", e.Response.StatusCode))
+		return none, unavailable(fmt.Errorf("its token endpoint answers %d", e.Response.StatusCode))
 	case err != nil:
-		return nil, unavailable(err)
+		return none, unavailable(err)
 	}
 	id, _ := answer.Extra("id_token").(string)
 	if id == "" {
-		return nil, errors.New("the identity provider has sent no ID token: allow the scope openid for this client")
+		return none, errors.New("the identity provider has sent no ID token: allow the scope openid for this client")
 	}
-	return parse(access.NewSecret(id))
+	t, err := parse(access.NewSecret(id))
+	return grant{t, access.NewSecret(answer.AccessToken), userInfo}, err
 }
 
 // config asks the issuer for its endpoints each time, so that no browser is sent to an issuer that is down.
-func (f *CodeFlow) config(ctx context.Context) (*oauth2.Config, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
+func (f *CodeFlow) config(ctx context.Context) (_ *oauth2.Config, userInfo string, _ error) {
 	i := f.issuer
 	e, err := i.discover(ctx)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	if err := checkNextURL(i.Issuer, e.Authorization); err != nil {
-		return nil, fmt.Errorf("authorization_endpoint: %w", err)
+		return nil, "", fmt.Errorf("authorization_endpoint: %w", err)
 	}
 	if err := checkNextURL(i.Issuer, e.Token); err != nil {
-		return nil, fmt.Errorf("token_endpoint: %w", err)
+		return nil, "", fmt.Errorf("token_endpoint: %w", err)
 	}
 	c := &oauth2.Config{
 		ClientID: i.ClientID, RedirectURL: f.callback, Scopes: i.Scopes,
@@ -154,7 +164,7 @@ func (f *CodeFlow) config(ctx context.Context) (*oauth2.Config, error) {
 		c.Scopes = append([]string{"openid"}, c.Scopes...)
 	}
 	c.ClientSecret, err = i.clientSecret()
-	return c, err
+	return c, e.UserInfo, err
 }
 
 // clientSecret reads the file, which may change while the node runs. A public client has none.

@@ -21,6 +21,7 @@ const (
 	documentBytesMax = 1 << 20 // of an answer or a file
 	headerBytesMax   = 64 << 10
 	redirectsMax     = 3
+	requestTimeout   = 10 * time.Second
 )
 
 // endpoints is the discovery document of an issuer.
@@ -29,6 +30,7 @@ type endpoints struct {
 	Keys          string `json:"jwks_uri"`
 	Authorization string `json:"authorization_endpoint"`
 	Token         string `json:"token_endpoint"`
+	UserInfo      string `json:"userinfo_endpoint"`
 
 	AuthMethods []string `json:"token_endpoint_auth_methods_supported"`
 }
@@ -42,8 +44,6 @@ func (i *issuer) fetch(ctx context.Context) (*state, error) {
 	if i.Keys != "" {
 		return i.readKeys()
 	}
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
 	began := time.Now()
 	e, err := i.discover(ctx)
 	if err != nil {
@@ -85,6 +85,8 @@ func (i *issuer) readKeys() (*state, error) {
 }
 
 func (i *issuer) get(ctx context.Context, url string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -128,6 +130,11 @@ func newClient(ca string) (*http.Client, error) {
 		}
 		return checkNextURL(via[len(via)-1].URL.String(), r.URL.String())
 	}}, err
+}
+
+// clientForSecrets returns a client that follows no redirect, which would take the secrets elsewhere.
+func (i *issuer) clientForSecrets() *http.Client {
+	return &http.Client{Transport: i.client.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
 // caFile is an http.RoundTripper that trusts the CAs in a file, or with "" those of the system. Requests are rare,

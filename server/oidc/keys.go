@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,11 +24,11 @@ import (
 // reads that state.
 
 const (
-	fetchEvery   = 15 * time.Minute
-	fetchPause   = 10 * time.Second // at least, between two fetches; also the interval for a file, and after a failure
-	fetchTimeout = 3 * time.Second
-	staleAfter   = time.Hour
-	dropAfter    = 24 * time.Hour
+	fetchEvery = 15 * time.Minute
+	fetchPause = 10 * time.Second // at least, between two fetches; also the interval for a file, and after a failure
+	loginWait  = 3 * time.Second  // for a fetch, which then goes on without the login
+	staleAfter = time.Hour
+	dropAfter  = 24 * time.Hour
 
 	keysMax = 100
 	// waitersMax limits the logins that wait for one issuer, because they occupy places that other logins need.
@@ -44,6 +45,7 @@ type issuer struct {
 	state   atomic.Pointer[state]
 	wanted  chan struct{} // asks for a fetch
 	waiters chan struct{} // has an element for each waiting login
+	unnamed sync.Once     // see admit
 }
 
 // state is what a node knows of an issuer. It never changes. The exported fields are saved.
@@ -173,7 +175,7 @@ func (i *issuer) refresh(ctx context.Context, s *state) *state {
 	case i.waiters <- struct{}{}:
 		select {
 		case <-s.replaced:
-		case <-time.After(fetchTimeout):
+		case <-time.After(loginWait):
 		case <-ctx.Done():
 		}
 		<-i.waiters

@@ -158,9 +158,29 @@ func TestAHangingIssuerHoldsUpOnlyAFewOfItsOwnLogins(t *testing.T) {
 		require.Zero(t, time.Since(began))
 		logins.Wait()
 		require.EqualValues(t, waitersMax+5, undecided.Load())
-		pass(fetchPause)
+		require.Equal(t, loginWait, time.Since(began))
+		pass(requestTimeout - loginWait + fetchPause)
 		require.Equal(t, "undecided", v.judge(hung.Token(nil)))
-		require.Equal(t, fetchTimeout+fetchPause, time.Since(began), "no login waits for the second attempt")
+		require.Equal(t, requestTimeout+fetchPause, time.Since(began), "no login waits for the second attempt")
+	})
+}
+
+func slowly(h http.Handler, delay time.Duration) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-time.After(delay):
+			h.ServeHTTP(w, r)
+		case <-r.Context().Done():
+		}
+	}
+}
+
+func TestASlowFetchGoesOnWithoutItsLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id := oidctest.New(t, issuerURL)
+		v := runVerifier(t, t.TempDir(), slowly(id, 1600*time.Millisecond), settingsOf(id.URL))
+		require.Equal(t, "undecided", v.judge(id.Token(nil)))
+		require.Equal(t, "accepted", v.judge(id.Token(nil)))
 	})
 }
 

@@ -96,6 +96,28 @@ func (c claims) values(name string) (all []string) {
 	return all
 }
 
+// describedBytesMax limits the values in a description, so that it fits into a line of the audit log.
+const describedBytesMax = 700
+
+// describe returns the values of some claims for a log. A long list leaves room for the other claims.
+func (c claims) describe(names []string) string {
+	all := make([]string, len(names))
+	for n, name := range names {
+		text := fmt.Sprintf("%q", c.values(name))
+		switch v := c.find(name); {
+		case v == nil:
+			text = "missing"
+		case len(c.values(name)) == 0:
+			text = fmt.Sprintf("without a string (%q)", fmt.Sprint(v))
+		}
+		if room := describedBytesMax / len(names); len(text) > room {
+			text = strings.ToValidUTF8(text[:room], "") + "…"
+		}
+		all[n] = name + " is " + text
+	}
+	return strings.Join(all, ", ")
+}
+
 // find returns the claim with a name, or else at a path. A step may have dots itself, as in kubernetes.io.namespace.
 func (c claims) find(name string) any {
 	if v, ok := c[name]; ok {

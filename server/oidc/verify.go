@@ -77,7 +77,10 @@ func (v *Verifier) Verify(ctx context.Context, secret access.Secret) (access.Pri
 	}
 	for _, i := range v.issuers {
 		if i.Issuer == t.Issuer {
-			return i.verify(ctx, t, i.Audience)
+			if p, err := i.verify(ctx, t, i.Audience); err != nil {
+				return p, err
+			}
+			return i.admit(t, &i.unnamed)
 		}
 	}
 	return access.Principal{}, fmt.Errorf("%w: %.200q is no --oidc-issuer of this node", jwt.ErrForeign, t.Issuer)
@@ -105,8 +108,8 @@ type token struct {
 
 func parse(secret access.Secret) (*token, error) {
 	text := secret.Reveal()
-	if len(text) > jwt.MaxBytes {
-		return nil, fmt.Errorf("the JWT is too large: %d bytes, at most %d; let the issuer put fewer groups or claims into it", len(text), jwt.MaxBytes)
+	if err := jwt.CheckSize(text); err != nil {
+		return nil, err
 	}
 	t := &token{secret: secret}
 	_, rest, _ := strings.Cut(text, ".")
@@ -118,7 +121,7 @@ func parse(secret access.Secret) (*token, error) {
 	return t, nil
 }
 
-// verify is Verifier.Verify for one issuer and audience.
+// verify checks all of a JWT but the rules. The principal has no user, and has the identity if the signature was right.
 func (i *issuer) verify(ctx context.Context, t *token, audience string) (p access.Principal, _ error) {
 	if t.Issuer != i.Issuer {
 		return p, fmt.Errorf("%w: %.200q", jwt.ErrForeign, t.Issuer)
@@ -129,25 +132,65 @@ func (i *issuer) verify(ctx context.Context, t *token, audience string) (p acces
 	if t.Subject == "" || len(t.Subject) > nameBytesMax {
 		return p, fmt.Errorf("the JWT needs a subject (sub) of 1 to %d bytes", nameBytesMax)
 	}
-	p.Identity = access.Identity{Issuer: i.Issuer, Subject: t.Subject, Name: t.Subject}
+	p.Identity, _ = i.identity(t)
+	return p, t.check(audience, time.Now())
+}
+
+// identity returns the person of a JWT, and false if the claim for the name is set but gives none.
+func (i *issuer) identity(t *token) (_ access.Identity, named bool) {
+	id := access.Identity{Issuer: i.Issuer, Subject: t.Subject, Name: t.Subject}
 	if name, _ := t.all.find(i.NameClaim).(string); name != "" && len(name) <= nameBytesMax {
-		p.Identity.Name = name
+		id.Name = name
+		return id, true
 	}
-	if err := t.check(audience, time.Now()); err != nil {
-		return p, err
-	}
-	p.Identity.Expires = t.Expiry.Time().Add(Leeway).Unix()
-	hint := ""
+	return id, i.NameClaim == ""
+}
+
+// userFor returns the user of the first rule that matches, or "".
+func (i *issuer) userFor(c claims) string {
 	for _, r := range i.rules {
-		if r.matches(t.all) {
-			p.User = r.User
-			return p, nil
-		}
-		if r.Claim == "email" && t.all["email"] == r.Value {
-			hint = ", because email_verified is not true"
+		if r.matches(c) {
+			return r.User
 		}
 	}
-	return p, fmt.Errorf("no rule of --oidc-user matches the JWT of %q%s", p.Identity.Name, hint)
+	return ""
+}
+
+// admit returns the principal of a verified JWT. It warns of a missing name only once, because the JWTs of
+// programs seldom have one.
+func (i *issuer) admit(t *token, unnamed *sync.Once) (access.Principal, error) {
+	id, named := i.identity(t)
+	if !named {
+		unnamed.Do(func() {
+			i.log.Warn("a JWT has no name in the claim of --oidc-name-claim, so its subject is shown: let the issuer add the claim, or choose another",
+				"subject", t.Subject, "received", t.all.describe([]string{i.NameClaim}))
+		})
+	}
+	id.Expires = t.Expiry.Time().Add(Leeway).Unix()
+	p := access.Principal{User: i.userFor(t.all), Identity: id}
+	if p.User != "" {
+		return p, nil
+	}
+	reason := fmt.Sprintf("no rule of --oidc-user matches the JWT of %q", id.Name)
+	if slices.ContainsFunc(i.rules, func(r Rule) bool { return r.Claim == "email" && t.all["email"] == r.Value }) {
+		reason += ", because email_verified is not true"
+	}
+	return p, &jwt.UnmatchedError{Reason: reason + " (the audit log has its claims)", Claims: t.all.describe(i.claimNames())}
+}
+
+// claimNames returns the claims that the rules and the person's name depend on.
+func (i *issuer) claimNames() (names []string) {
+	for _, r := range i.rules {
+		names = append(names, r.Claim)
+	}
+	if slices.Contains(names, "email") {
+		names = append(names, "email_verified")
+	}
+	if i.NameClaim != "" {
+		names = append(names, i.NameClaim)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func (t *token) check(audience string, now time.Time) error {

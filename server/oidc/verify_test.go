@@ -1,6 +1,8 @@
 package oidc
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,5 +48,29 @@ func TestAJWTIsTheUserOfTheFirstMatchUntilItEnds(t *testing.T) {
 		require.Equal(t, "accepted", v.judge(token))
 		pass(1)
 		require.Contains(t, v.judge(token), "expired")
+	})
+}
+
+func TestClaimsAreDescribedAsBoundedText(t *testing.T) {
+	c := claims{"groups": []any{"/ops", strings.Repeat("€", 5000)}, "team": "a\n\x1b", "level": 7.0}
+	text := c.describe([]string{"groups", "team", "level", "role"})
+	require.Contains(t, text, `groups is ["/ops" "€€`)
+	require.Contains(t, text, `€…, team is ["a\n\x1b"], level is without a string ("7"), role is missing`)
+	require.Less(t, len(text), describedBytesMax)
+}
+
+func TestAMissingNameIsReportedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id, s := oidctest.New(t, issuerURL), settingsOf(issuerURL)
+		s.NameClaim = "mail"
+		v := runVerifier(t, t.TempDir(), id, s)
+		var log strings.Builder
+		v.issuers[0].log = slog.New(slog.NewTextHandler(&log, nil))
+		require.Equal(t, "accepted", v.judge(id.Token(claims{"mail": "a"})))
+		require.Empty(t, log.String())
+		for range 2 {
+			require.Equal(t, "accepted", v.judge(id.Token(nil)))
+			require.Equal(t, 1, strings.Count(log.String(), "mail is missing"))
+		}
 	})
 }

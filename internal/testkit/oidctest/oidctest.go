@@ -30,7 +30,7 @@ type Claims = map[string]any
 // Issuer has one key at a time.
 type Issuer struct {
 	URL      string
-	Mux      *http.ServeMux // a test may add /authorize and /token
+	Mux      *http.ServeMux // a test may add /authorize, /token and /userinfo
 	Down     atomic.Bool    // answer 503
 	Requests atomic.Int64
 
@@ -55,6 +55,7 @@ func New(t testing.TB, url string) *Issuer {
 	i.Mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]string{
 			"issuer": url, "jwks_uri": url + "/keys", "authorization_endpoint": url + "/authorize", "token_endpoint": url + "/token",
+			"userinfo_endpoint": url + "/userinfo",
 		})
 	})
 	i.Mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(i.Keys()) })

@@ -4,6 +4,7 @@ package jwt
 import (
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"strings"
 )
 
@@ -12,6 +13,23 @@ const MaxBytes = 15 << 10
 
 // ErrForeign is the error for a JWT that names none of a node's issuers.
 var ErrForeign = errors.New("the issuer of the JWT is unknown")
+
+// UnmatchedError is the error for a verified JWT that no rule matches.
+type UnmatchedError struct {
+	Reason string
+	// Claims describes the received values. It is only for the log, because it tells which claims the rules name.
+	Claims string
+}
+
+func (e *UnmatchedError) Error() string { return e.Reason }
+
+// CheckSize returns an error for a JWT above MaxBytes.
+func CheckSize(text string) error {
+	if len(text) > MaxBytes {
+		return fmt.Errorf("the JWT is too large: %d bytes, at most %d; let the issuer put fewer groups or claims into it", len(text), MaxBytes)
+	}
+	return nil
+}
 
 // Is reports whether text has the shape of a JWT: three parts in base64url, of which the first is a JSON object
 // with an algorithm.
