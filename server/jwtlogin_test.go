@@ -181,17 +181,18 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 		_, err := n.Conn.Publish(ctx, "q", client.Message{})
 		require.NoError(t, err)
 	}
+	require.NoError(t, n.Conn.CreateQueue(ctx, "journal", client.QueueSettings{}))
 	long := n.token("a", time.Hour)
 	n.want(http.StatusOK, "GET", "/v1/whoami", "Bearer "+long) // the long poll shares this connection
 	short := n.token("a", 6*time.Second)
 	file := n.Credentials(short)
 	native, idle, renewed := n.Connect(client.WithCredentials(file)), n.DialAs("", short, ""), n.DialAs("", short, "")
 	closed := idle.NotifyClose(make(chan *amqp.Error, 1))
-	declareOwn := func(conn *amqp.Connection) {
-		_, err := amqptest.Channel(t, conn).QueueDeclare("own", false, false, true, false, nil)
+	consumeAlone := func(conn *amqp.Connection) {
+		_, err := amqptest.Channel(t, conn).Consume("journal", "", false, true, false, false, nil)
 		require.NoError(t, err)
 	}
-	declareOwn(idle)
+	consumeAlone(idle)
 	require.NoError(t, os.Rename(n.Credentials(long), file))
 
 	ch := amqptest.Channel(t, renewed)
@@ -209,7 +210,11 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 
 	require.Contains(t, n.want(http.StatusUnauthorized, "POST", "/v1/queues/q/take?wait_ms=50000", "Bearer "+short), "expired")
 	amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.ConnectionForced, "the JWT has expired")
-	declareOwn(renewed)
+	ended := time.Now()
+	consumeAlone(renewed)
+	if !testing.Short() {
+		require.Less(t, time.Since(ended), 20*time.Second, "the queue is free before the session would expire")
+	}
 	require.Eventually(t, func() bool {
 		id, err := native.Identity(ctx)
 		return err == nil && id.Login == client.LoginOIDC && time.Until(id.TokenExpires) > time.Minute
