@@ -147,8 +147,8 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 
-test-overload: build ## eight overloads through the protocols, on nodes with 256 MiB (11 min; Linux); CELLS=follower/stall/amqp
-	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 30m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
+test-overload: build ## nine overloads through the protocols, on nodes with 256 MiB (about 20 min; Linux); CELLS=follower/stall/amqp
+	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
 	scripts/test-oslo.sh

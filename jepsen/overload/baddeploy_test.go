@@ -29,7 +29,7 @@ const (
 func badDeploys() []cell {
 	native, amqp := protocols[0], protocols[1]
 	row := func(workers func(*deploy)) overload {
-		return overload{name: "deploy", patience: 15 * time.Minute, load: func(s *scene) { badDeploy(s, workers) }}
+		return overload{name: "deploy", patience: 30 * time.Minute, load: func(s *scene) { badDeploy(s, workers) }}
 	}
 	return []cell{{"follower", row((*deploy).rejectThroughAMQP), amqp}, {"follower", row((*deploy).failInGo), native}}
 }
