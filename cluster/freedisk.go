@@ -118,7 +118,7 @@ func (s *Space) measure() {
 	for wait := time.Duration(0); chans.Pause(s.g.ctx, wait); {
 		var u budget.Usage
 		s.g.View(func(v fsm.View) {
-			u = budget.Usage{Messages: int64(v.MessageMemory()), Histories: int64(v.HistoryMemory() + v.DeathsAhead()),
+			u = budget.Usage{Messages: int64(v.MessageMemory()), Histories: int64(v.HistoryMemory() + v.DeathsAhead()), Ahead: int64(v.DeathsAhead()),
 				Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
 		})
 		s.bodies.Store(u.Stored)

@@ -19,3 +19,17 @@ func TestHistoriesOnASharedNodeHoldLargeQueuesWithoutAShortage(t *testing.T) {
 	_, room = shares[2].Rooms(0, MemoryRoom(limit, 10*mib))
 	require.False(t, room.Tight(), "another shard")
 }
+
+func TestTheHeapKeepsRoomForDeadLettersToCome(t *testing.T) {
+	b := New(Options{Memory: 256 * mib}) // the heap's alarm begins at 192 MiB
+	s := join(b, false)[0]
+	holds := func(size, ahead int64) bool {
+		s.Update(Usage{Messages: 40 * mib, Histories: ahead * mib, Ahead: ahead * mib, FreeDisk: plenty})
+		b.NoteHeap(160*mib, b.Memory)
+		_, memory := s.Rooms(0, MemoryRoom(128*mib, 40*mib))
+		return memory.Holds(size*mib, 0, Producer)
+	}
+	require.False(t, holds(39, 0))
+	require.True(t, holds(39, 20))
+	require.False(t, holds(1, 60), "a neighbour")
+}

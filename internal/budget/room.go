@@ -166,7 +166,8 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 			memory = Room{left, alone.Used, m.memory.Reserve}
 		}
 	}
-	memory.Free = min(memory.Free, s.heapRoom(alone.Used))
+	memory.Free = min(memory.Free, s.heapRoom(alone.Used, 0))
+	memory = memory.LessHistories(max(0, memory.Free-s.heapRoom(alone.Used, s.usage.Load().Ahead)))
 	if s.of.FillDisk {
 		free = plenty
 	}
@@ -175,12 +176,13 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 
 // heapRoom returns the room that the measured heap leaves to messages that take so much memory now. Long group
 // keys, many queues or many connections can fill the heap before the messages have reached their own limit.
-func (s *Share) heapRoom(messages int64) int64 {
+// ahead is what they will add without any publish.
+func (s *Share) heapRoom(messages, ahead int64) int64 {
 	if !s.of.weighsOnHeap(messages) {
 		return plenty
 	}
 	// The heap varies, so its last part counts a third. Producers then stop below the point where its alarm ends.
-	left := s.fillsHeap.Load() - messages
+	left := s.fillsHeap.Load() - messages - ahead
 	return max(0, left/3, left-s.of.Memory/16)
 }
 
