@@ -74,7 +74,7 @@ func (q *queue) ownBacklog() Backlog {
 		bytes := each + q.asideBytes/(waiting+parked)
 		b.Delayed, b.Dead = Size{waiting * bytes, waiting * each}, Size{parked * bytes, parked * each}
 	}
-	b.Memory += uint64(q.takes.Len()) * takeBytes
+	b.Memory += uint64(q.takes.Len())*takeBytes + q.groupDeathsAhead()
 	return b
 }
 

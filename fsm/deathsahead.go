@@ -1,20 +1,32 @@
 package fsm
 
-// A message that is being retried grows once more when it becomes a dead letter, and neither a hold nor pacing stops
-// that. After a bad deploy, all of them do so within minutes. So the leader keeps that room free in advance.
+import "github.com/ferrymq/ferrymq/transport/api"
 
-func (s *view) DeathsAhead() uint64 { return s.mayDie * (deathBytes - moreBytes) }
+// A message grows when it becomes a dead letter. Neither a hold nor pacing stops that if it is being retried
+// already, or if it follows its group without a delivery. After a bad deploy, all of these die within minutes. So
+// the leader keeps that room free in advance.
 
-// mayDie returns the number of messages that are on their way to the failure limit.
-func (q *queue) mayDie() uint64 {
-	if q.settings.FailureLimit <= 0 {
-		return 0
+func (s *view) DeathsAhead() uint64 { return s.deathsAhead }
+
+// deathsAhead returns the part of s.deathsAhead that a queue has.
+func (q *queue) deathsAhead() uint64 {
+	ahead := q.groupDeathsAhead()
+	if q.settings.FailureLimit > 0 {
+		ahead += uint64(q.history.retried) * (deathBytes - moreBytes)
 	}
-	return uint64(q.history.retried)
+	return ahead
 }
 
-// countMayDie sets the part of s.mayDie that a queue has.
-func (s *view) countMayDie(q *queue, now uint64) {
-	s.mayDie += now - q.mayDieCounted
-	q.mayDieCounted = now
+// groupDeathsAhead returns the memory that ready messages add if they follow the heads of their groups.
+func (q *queue) groupDeathsAhead() uint64 {
+	if q.subqueues == nil || q.settings.GroupFailure != api.GroupDead {
+		return 0
+	}
+	return uint64(q.subqueues.where.Len()) * (messageBytes + deathBytes + moreBytes)
+}
+
+// countDeathsAhead sets the part of s.deathsAhead that a queue has.
+func (s *view) countDeathsAhead(q *queue, now uint64) {
+	s.deathsAhead += now - q.aheadCounted
+	q.aheadCounted = now
 }

@@ -130,6 +130,7 @@ type Failures struct {
 	Memory        uint64  // of its dead letters, and of the histories of its messages
 	Failed, Acked uint64  // attempts since the queue was created
 	Leased        uint64
+	Remaining     uint64 // messages that are not dead
 	PacedMillis   uint32 // the interval; 0: it is not paced
 }
 
@@ -140,7 +141,7 @@ func (s *view) Failures(queueID uint64) Failures {
 	}
 	b := s.backlogOf(q)
 	f := Failures{Queue: q.name, Backlog: b, Memory: b.Dead.Memory + uint64(q.history.memory),
-		Failed: q.deliveries.failed, Acked: q.acked, Leased: uint64(q.leased.Len())}
+		Failed: q.deliveries.failed, Acked: q.acked, Leased: uint64(q.leased.Len()), Remaining: q.messageCount() - uint64(q.parked.Len())}
 	if q.pace != nil {
 		f.PacedMillis = q.pace.every
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // pacedDriver returns a driver whose queue q has 100 messages, and gets a token each second.
@@ -88,5 +89,27 @@ func TestRetriesGrowByWhatWasKeptFreeForTheirDeaths(t *testing.T) {
 	w.create("gone", 10, api.QueueOptions{})
 	w.nack("gone", 1)
 	w.ok(&command.QueueDelete{OpHeader: w.op(), Queue: "gone"})
+	require.Zero(t, w.s.DeathsAhead())
+}
+
+func TestRetriesOfAPacedQueueDoNotEnlargeIt(t *testing.T) {
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.create("q", 10, api.QueueOptions{})
+	w.nack("q", 1)
+	before := w.s.HistoryMemory()
+	w.ok(&command.Pace{Queue: "q", EveryMillis: 100})
+	w.nack("q", 5)
+	require.Less(t, w.s.HistoryMemory(), before)
+	require.EqualValues(t, 6, w.last("q").failedAttempts())
+}
+
+func TestAGroupThatFollowsItsHeadHasItsRoomInAdvance(t *testing.T) {
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: "q", Settings: api.QueueSettings{GroupFailure: api.GroupDead}})
+	w.ok(&command.Publish{OpHeader: w.op(), Queue: "q", Count: 100, Records: recordsOfKind(100, 4, record.Message{GroupKey: "g"})})
+	planned, held := w.s.MessageMemory()+w.s.DeathsAhead(), w.s.Backlog(w.queue("q").Incarnation).Memory
+	w.settleDelivered(w.ok(&command.Consume{OpHeader: w.op(), Queue: "q", Consumer: 1, CreditMessages: 1}), 1, api.ActionReject)
+	require.EqualValues(t, 100, w.queue("q.dlq").Ready)
+	require.Less(t, w.s.MessageMemory(), min(planned, held))
 	require.Zero(t, w.s.DeathsAhead())
 }

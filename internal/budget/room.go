@@ -186,6 +186,19 @@ func (s *Share) heapRoom(messages, ahead int64) int64 {
 	return max(0, left/3, left-s.of.Memory/16)
 }
 
+// BeforeAlarm returns the memory that messages can still take until an alarm begins. A limit of 0 is none. s may be nil.
+func (s *Share) BeforeAlarm(limit, used int64) int64 {
+	begins, _ := BacklogAlarm(limit)
+	if limit == 0 {
+		begins = plenty
+	}
+	if s == nil {
+		return begins - used
+	}
+	own, others := s.ownRoom.Load().memory, s.othersRoom.Load().memory
+	return min(begins, s.fillsHeap.Load(), own.Free+own.Used, others.Free+others.Used) - used
+}
+
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
 func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
 

@@ -34,7 +34,8 @@ const (
 // rooms has the room of a group at one moment.
 type rooms struct {
 	disk, memory budget.Room
-	heapShort    bool // a queue needs more memory from its first message on, beside that of the message
+	spare        int64 // the memory that messages can still take before an alarm
+	heapShort    bool  // a queue needs more memory from its first message on, beside that of the message
 }
 
 // rule returns which queues are held for a kind of publisher.
@@ -71,11 +72,12 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	used := d.overhead.bytes + int64(d.queue.messages+d.inFlight.messages)*d.overhead.each
-	alone := budget.MemoryRoom(d.node.o.BacklogLimit, used).LessHistories(d.overhead.histories)
+	pending := int64(d.queue.messages + d.inFlight.messages)
+	used := d.overhead.bytes + pending*d.overhead.each
+	alone := budget.MemoryRoom(d.node.o.BacklogLimit, used).LessHistories(d.overhead.histories + pending*d.overhead.eachMore)
 	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), alone)
 	r.memory.Used += d.overhead.histories // the backlogs of queues include them
-	r.heapShort = share.HeapShort()
+	r.heapShort, r.spare = share.HeapShort(), share.BeforeAlarm(d.node.o.BacklogLimit, used)
 	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort) && d.alarms() == 0
 }
 

@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"maps"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -13,18 +12,23 @@ import (
 // A hold stops only publishes, but failures enlarge the messages that are stored already. So the leader paces a
 // queue (fsm/pace.go) while all of this is true:
 //
-//  1. The queue is held for memory.
+//  1. The queue is held for memory, or is paced and nearly held: the measured heap varies.
 //  2. Since then it has grown, and so have its dead letters and histories. Letters that are routed to another queue
 //     count once that is held too, because they then wait at their source.
 //  3. More than one attempt in ten fails.
+//  4. At this rate, the remaining messages of such queues would raise an alarm. Otherwise pacing would only keep
+//     healthy jobs waiting behind a few bad ones.
 //
 // The leader looks only after an entry with failures. Without them the pacing runs out.
 
 const (
 	paceAgain    = time.Second // the least time between two commands for a queue
 	growthPart   = 8           // of the reserve: less is no growth
+	nearlyHeld   = 8           // reserves
 	failingFor   = 10 * time.Minute
 	forgiveAfter = 10 * time.Second // without a failure: these may be other workers
+
+	assumedGrowth = 1 << 10 // bytes for each attempt, until it is measured
 
 	acksPerFailure = 9
 	lackingLeast   = 128 // acks that a healthy queue may lack by chance
@@ -41,13 +45,33 @@ type failing struct {
 	failed, acked            uint64 // its counters at the last look
 	lacking                  int64  // the acks that would outweigh its recent failures
 	seen, nextCommand        int64  // by Options.Now
+
+	markMemory, markAttempts uint64 // where the measurement of growth began
+	growth                   uint64 // bytes for each attempt
+	ahead                    int64  // bytes that an attempt of each remaining message will add
 }
 
 func newFailing(f *fsm.Failures) *failing {
+	q := &failing{failed: f.Failed, acked: f.Acked, markMemory: f.Backlog.Memory, markAttempts: f.Failed + f.Acked, growth: assumedGrowth}
 	if f.PacedMillis != 0 { // an earlier leader has seen it grow
-		return &failing{failed: f.Failed, acked: f.Acked, lacking: lackingLeast + int64(f.Leased) + lackingSpare}
+		q.lacking = lackingLeast + int64(f.Leased) + lackingSpare
+	} else {
+		q.leastMemory, q.leastFailed = f.Backlog.Memory, f.Memory
 	}
-	return &failing{failed: f.Failed, acked: f.Acked, leastMemory: f.Backlog.Memory, leastFailed: f.Memory}
+	return q
+}
+
+// foresee updates ahead. It measures the growth anew each time that the queue has grown by so many bytes.
+func (q *failing) foresee(f *fsm.Failures, by uint64) {
+	memory, attempts := f.Backlog.Memory, f.Failed+f.Acked
+	grown := memory > q.markMemory+by
+	if grown {
+		q.growth = (memory - q.markMemory) / max(1, attempts-q.markAttempts)
+	}
+	if grown || memory < q.markMemory {
+		q.markMemory, q.markAttempts = memory, attempts
+	}
+	q.ahead = int64(q.growth * f.Remaining)
 }
 
 // grows records a look at the queue, and reports whether the rules 2 and 3 hold.
@@ -64,15 +88,23 @@ func (q *failing) grows(f *fsm.Failures, by uint64) bool {
 type pacer struct {
 	limit  int64 // Options.BacklogLimit
 	queues map[uint64]*failing
+	ahead  int64 // the sum over queues
 	swept  int64
 }
 
-// look returns the interval for a command that a queue needs now, or 0.
-func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, now int64) (millis uint32) {
+// nearly returns the room in which the queues that are nearly held are held.
+func nearly(room budget.Room) budget.Room {
+	room.Free = max(0, room.Free-nearlyHeld*room.Reserve)
+	return room
+}
+
+// look returns the interval for a command that a queue needs now, or 0. spare is the memory left before an alarm.
+func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare, now int64) uint32 {
 	size, idle := int64(f.Backlog.Memory), int64(f.Backlog.Dead.Memory)
-	if !room.Holds(size, idle, budget.Producer) {
+	if !room.Holds(size, idle, budget.Producer) && (f.PacedMillis == 0 || !nearly(room).Holds(size, idle, budget.Producer)) {
 		return 0
 	}
+	millis := paceMillis[budget.Producer]
 	room.Free = min(room.Free, budget.MemoryRoom(p.limit, room.Used).Free) // a hold counts histories only in part
 	for who, interval := range paceMillis {
 		if room.Holds(size, idle, budget.Publisher(who)) {
@@ -80,8 +112,7 @@ func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, now int64) (m
 		}
 	}
 	if now-p.swept > int64(time.Minute) {
-		p.swept = now
-		maps.DeleteFunc(p.queues, func(_ uint64, q *failing) bool { return now-q.seen > int64(failingFor) })
+		p.sweep(now)
 	}
 	q := p.queues[id]
 	if q == nil {
@@ -92,11 +123,29 @@ func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, now int64) (m
 		q.lacking = 0
 	}
 	q.seen = now
-	if !q.grows(f, uint64(room.Reserve/growthPart)) || now < q.nextCommand {
+	step := uint64(room.Reserve / growthPart)
+	p.ahead -= q.ahead
+	fails := q.grows(f, step)
+	if q.foresee(f, step); !fails {
+		q.ahead = 0
+	}
+	p.ahead += q.ahead
+	if !fails || p.ahead < spare-room.Reserve/2 || now < q.nextCommand {
 		return 0
 	}
 	q.nextCommand = now + int64(paceAgain)
 	return millis
+}
+
+// sweep forgets the queues that no longer fail.
+func (p *pacer) sweep(now int64) {
+	p.swept = now
+	for id, q := range p.queues {
+		if now-q.seen > int64(failingFor) {
+			p.ahead -= q.ahead
+			delete(p.queues, id)
+		}
+	}
 }
 
 // paceFailing looks at the queues in which an entry had failures. It does so during an alarm too.
@@ -104,8 +153,8 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 	if len(queues) == 0 {
 		return
 	}
-	_, room := d.Rooms()
-	if !room.Tight() {
+	r, _ := d.rooms()
+	if !nearly(r.memory).Tight() {
 		return
 	}
 	all := make([]fsm.Failures, len(queues))
@@ -116,7 +165,7 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 	})
 	for i, id := range queues {
 		f := &all[i]
-		millis := d.pacer.look(id, f, room, d.node.o.Now())
+		millis := d.pacer.look(id, f, r.memory, r.spare, d.node.o.Now())
 		if millis == 0 {
 			continue
 		}
