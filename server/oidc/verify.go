@@ -162,7 +162,7 @@ func (i *issuer) admit(t *token, unnamed *sync.Once) (access.Principal, error) {
 	id, named := i.identity(t)
 	if !named {
 		unnamed.Do(func() {
-			i.log.Warn("a JWT has no name in the claim of --oidc-name-claim, so its subject is shown: let the issuer add the claim, or choose another",
+			i.log.Warn("a JWT has no name in the claim of --oidc-name-claim, so its subject is shown: let the issuer add the claim to the token, or choose another",
 				"subject", t.Subject, "received", t.all.describe([]string{i.NameClaim}))
 		})
 	}
