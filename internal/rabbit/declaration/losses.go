@@ -104,9 +104,12 @@ func (u *Update) StillExpiring(final *settings.Queue) string {
 	if waiting == 0 || !lowers(final.TTL, q.Settings.TTL) || final.MinAge >= age {
 		return ""
 	}
+	text := fmt.Sprintf("up to %s will still expire by the old TTL of %s", api.Count(waiting, "waiting message"), duration.Format(q.Settings.TTL))
+	if final.DeadLetterRoute != nil { // it may be a delay queue, which a minimum age would stall
+		text += ", and go to the dead-letter exchange. If this is a delay queue, do nothing: the following command would hold its messages for " + duration.Format(age)
+	}
 	save := remedy.Ferry("queue update", u.Native).Flag("--min-age", duration.Format(age)).InVhost(func(string) string { return u.queueName() })
-	return fmt.Sprintf("up to %s will still expire by the old TTL of %s. To prevent that, run `%s` now, and set --min-age back when the backlog is gone",
-		api.Count(waiting, "waiting message"), duration.Format(q.Settings.TTL), save)
+	return fmt.Sprintf("%s. To keep them, run `%s`. It also overrides the TTLs of single messages, so set it back when the backlog is gone", text, save)
 }
 
 // queueName returns the name by which AMQP clients know the queue.

@@ -74,3 +74,17 @@ func TestARestoreWarnsIfAPolicyTakesItsMessages(t *testing.T) {
 	x.ok(`policy set p q {"message-ttl":3600000}`)
 	require.Contains(t, x.run(ExitOK, restore).err, "`ferry queue update q --min-age 14d`")
 }
+
+func TestARestoreWarnsOfTheTTLInItsBackup(t *testing.T) {
+	t.Parallel()
+	x, file := withAMQPQueues(t, "q"), filepath.Join(t.TempDir(), "backup")
+	x.ok(`policy set p q {"message-ttl":3600000}`, "publish q a", "backup create "+file, "queue purge q", "policy delete p")
+	require.Contains(t, x.run(ExitOK, "backup restore "+file+" --queues q").err, "q had a TTL of 1h")
+}
+
+func TestTheAdviceOnAnOldTTLWarnsOwnersOfDelayQueues(t *testing.T) {
+	t.Parallel()
+	x := withAMQPQueues(t, "q")
+	x.ok(`policy set p q {"message-ttl":3600000,"dead-letter-exchange":"amq.direct"}`, "publish q a")
+	require.Contains(t, x.run(ExitOK, `policy set p q {"dead-letter-exchange":"amq.direct"}`).err, "If this is a delay queue, do nothing")
+}
