@@ -23,7 +23,7 @@ const (
 	MaxFilterBytes         = 256
 	MaxFilterWords         = 1 << 20 // words of filters that one operation, or one entry, compares with subjects: 170 ms
 	MaxKeyBytes            = 256     // of a group, tenant, subject or message id
-	MaxGroups              = 1 << 20 // message groups of a queue that have messages or are parked; also the priorities of each tenant
+	MaxGroups              = 1 << 20 // message groups of a queue that have messages or are parked
 	MaxTenants             = 10_000  // tenants of a queue with a name that have messages, a parked group or a weight
 	MaxDedupCapacity       = 1 << 22
 	MaxRequests            = 1024     // pending or stored requests of a session
