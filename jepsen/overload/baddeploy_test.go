@@ -76,6 +76,8 @@ func (d *deploy) rejectThroughAMQP() {
 	_, err = channel.QueueDeclare(jobsQueue, true, false, false, false, nil)
 	require.NoError(d.t, err)
 	d.publish()
+	// Without a prefetch limit, the unacked messages take the last free memory of the worker's node.
+	require.NoError(d.t, channel.Qos(jobsBatch, 0, false))
 	deliveries, err := channel.Consume(jobsQueue, "", false, false, false, false, nil)
 	require.NoError(d.t, err)
 	d.background(func() (err error) {
@@ -119,7 +121,9 @@ func (d *deploy) paced() bool {
 func (d *deploy) changeLeader() {
 	all := d.cluster.Nodes()
 	next := all[(slices.Index(all, d.cluster.SettledLeader(d.t, d.admin))+2)%len(all)]
-	require.NoError(d.t, d.admin.TransferLeader(d.ctx, next.Name))
+	if err := d.admin.TransferLeader(d.ctx, next.Name); err != nil {
+		require.ErrorIs(d.t, err, client.ErrUnknownOutcome) // the connection follows the leader
+	}
 	for !d.paced() {
 		time.Sleep(time.Second)
 	}
