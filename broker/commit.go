@@ -51,7 +51,13 @@ func checkCommit(in *intake, m *transport.Commit, messages int) error {
 		p := &m.Publishes[i]
 		// In a routed publish, an exchange and routing keys come before each record. Routing came with the same
 		// machine version as takes. Before that, the records are checked as plain ones.
-		check.routed = p.Queue == "" && in.require(command.VersionTakes, "routing") == nil
+		if check.routed = p.Queue == ""; check.routed {
+			err := in.require(command.VersionTakes, "routing")
+			if isBusy(err) {
+				return err
+			}
+			check.routed = err == nil
+		}
 		if err := check.all(p.Records, p.Count); err != nil {
 			refused := err.(*refusedError) // check.all returns only refusals
 			refused.Detail = fmt.Sprintf("publish %d: %v", i, err)

@@ -58,10 +58,21 @@ func (in *intake) require(v command.Version, feature string) error {
 		return nil
 	}
 	if err := in.shard.require(v, feature); err != nil {
-		return refuse(api.CodeUnsupported, "%s", transport.AsError(err).Message)
+		e := transport.AsError(err)
+		r := frames.Refusal(e.Code, e.Message)
+		if e.Code == api.CodeBusy {
+			r.Cause, r.RetryAfterMs = api.CauseLag, e.RetryAfterMs
+		}
+		return &refusedError{r}
 	}
 	in.handle.version = v
 	return nil
+}
+
+// isBusy reports whether an error is a refusal that will pass.
+func isBusy(err error) bool {
+	refused, ok := err.(*refusedError)
+	return ok && refused.Code == api.CodeBusy
 }
 
 // take decodes an operation, and submits or refuses it. An error ends the connection.

@@ -227,6 +227,9 @@ func TestLargeMessageIsToldToWaitWhileItsNodeCatchesUp(t *testing.T) {
 		body := strings.Repeat("x", api.MaxMessageBytes+1)
 		require.Equal(t, api.CauseLag, c.wantCode(c.publish("q", body), api.CodeBusy).Cause)
 		require.Equal(t, api.CauseLag, c.wantCode(c.commit(nil, "q", body), api.CodeBusy).Cause)
+		// The same holds for every feature of a later machine version.
+		take := transport.Take{OpHeader: c.header(), Queue: "q", MaxMessages: 1}
+		require.Equal(t, api.CauseLag, c.wantCode(c.send(transport.OpTake, take), api.CodeBusy).Cause)
 	})
 }
 

@@ -4,10 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
-	"github.com/ferrymq/ferrymq/broker/internal/frames"
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -68,8 +65,12 @@ func (k *recordCheck) one(r []byte) (err error) {
 		}
 	}
 	// An envelope holds AMQP's exchange, routing keys and properties. Nodes below VersionTakes cannot parse it.
-	if record.HasEnvelope(r) && k.in.require(command.VersionTakes, "an envelope") != nil {
-		return record.RefuseEnvelope(r) // like a node of an older release
+	if record.HasEnvelope(r) {
+		if err := k.in.require(command.VersionTakes, "an envelope"); isBusy(err) {
+			return err
+		} else if err != nil {
+			return record.RefuseEnvelope(r) // like a node of an older release
+		}
 	}
 	v, err := record.Parse(r)
 	if err != nil {
@@ -99,11 +100,8 @@ func (k *recordCheck) checkSize(n int) error {
 		return nil
 	}
 	if err := in.require(command.VersionLarge, "a message above 1 MiB"); err != nil {
-		// The machine version may only look too old, so the client is told to try again.
-		if in.shard.catchesUp() {
-			r := frames.Refusal(api.CodeBusy, "this node is catching up, and does not know yet whether the shard takes a message above 1 MiB")
-			r.Cause, r.RetryAfterMs = api.CauseLag, catchUpRetryMillis
-			return &refusedError{r}
+		if isBusy(err) {
+			return err
 		}
 		return fmt.Errorf("%w: %d bytes, and %v", record.ErrTooLarge, n, err)
 	}
@@ -112,21 +110,4 @@ func (k *recordCheck) checkSize(n int) error {
 	}
 	in.large = n // intake lets the frame exceed its normal limit by this much
 	return nil
-}
-
-const (
-	catchUpRetryMillis = 1000             // how long a client waits while this node catches up
-	staleState         = 10 * time.Second // a state is old if its last entry is older than this
-)
-
-// catchesUp reports whether the replica of this node has no state yet, or an old one and entries to
-// apply. The shard may then have a higher machine version than that state.
-func (sh *shard) catchesUp() (behind bool) {
-	if rep := sh.local.Load(); rep != nil {
-		lags := rep.group.Lag() > 0
-		rep.group.View(func(s fsm.View) {
-			behind = s.Index() == 0 || (lags && time.Since(time.UnixMilli(s.Clock().WallMillis)) > staleState)
-		})
-	}
-	return behind
 }
