@@ -176,10 +176,10 @@ test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, 
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@
 
-jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP and SQS clients (17 min; root)
+jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP and SQS clients (11 min; root)
 	bin/ferry jepsen run --set protocols --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen
 
-jepsen-features: build $(OLD) ## the same faults with the workloads of features, such as retries, topics and schedules (20 min; root)
+jepsen-features: build $(OLD) ## the same faults with the workloads of features, such as retries, topics and schedules (15 min; root)
 	bin/ferry jepsen run --set features --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen-features
 
 jepsen-long: build $(OLD) ## the core and feature workloads for an hour: other seeds, longer faults, every pair of them
