@@ -39,7 +39,7 @@ const (
 // more slowly it fills.
 var paceMillis = [...]uint32{budget.Producer: 100, budget.Colleague: 1000, budget.Worker: 10_000}
 
-// failing is what the leader remembers of a held queue, until failingFor after its last failure.
+// failing is the leader's record of a held queue. It is kept for failingFor after the last failure.
 type failing struct {
 	leastMemory, leastFailed uint64 // of all its messages, and of the failed ones
 	failed, acked            uint64 // its counters at the last look
@@ -61,8 +61,8 @@ func newFailing(f *fsm.Failures) *failing {
 	return q
 }
 
-// foresee updates ahead. It measures the growth anew each time that the queue has grown by so many bytes.
-func (q *failing) foresee(f *fsm.Failures, by uint64) {
+// estimate updates ahead. It measures the growth again whenever the queue has grown by the given bytes.
+func (q *failing) estimate(f *fsm.Failures, by uint64) {
 	memory, attempts := f.Backlog.Memory, f.Failed+f.Acked
 	grown := memory > q.markMemory+by
 	if grown {
@@ -126,7 +126,8 @@ func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare, now in
 	step := uint64(room.Reserve / growthPart)
 	p.ahead -= q.ahead
 	fails := q.grows(f, step)
-	if q.foresee(f, step); !fails {
+	q.estimate(f, step)
+	if !fails {
 		q.ahead = 0
 	}
 	p.ahead += q.ahead
