@@ -1,7 +1,7 @@
 """Calls Celery's delay() with the result backend rpc://, for habits.go.
 
-The arguments are the broker's URL, a queue that exists, and the size of a task's argument. Each line of input
-is a number of seconds to send tasks for. The answer is a line with the number of tasks.
+The arguments are the broker's URL, a queue that exists, the size of a task's argument, and "true" for confirms.
+Each line of input is a number of seconds to send tasks for. The answer is a line with the number of tasks.
 """
 
 import contextlib
@@ -11,9 +11,10 @@ import time
 from celery import Celery, exceptions
 from kombu import Queue
 
-url, queue, size = sys.argv[1:]
+url, queue, size, confirm = sys.argv[1:]
 app = Celery(broker=url, backend="rpc://")
 app.conf.update(task_default_queue=queue, task_queues=[Queue(queue, no_declare=True)])
+app.conf.broker_transport_options = {"confirm_publish": confirm == "true"}
 
 
 @app.task(name="job")
