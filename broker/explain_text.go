@@ -47,6 +47,9 @@ func reasonText(y *fsm.ExplainedCause) string {
 	case api.ExplainPaused:
 		return "the queue is paused"
 	case api.ExplainRate:
+		if y.Quota.IsQuota() {
+			return "the dispatch rate of the queue is reached: " + y.Quota.Text()
+		}
 		return "the dispatch rate of the queue is reached"
 	case api.ExplainPaced:
 		return "the queue " + pacedText(uint32(y.Of))

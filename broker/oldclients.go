@@ -45,8 +45,14 @@ func (g versionGap) isEmpty() bool { return g.known >= g.active }
 
 func (g versionGap) has(v command.Version) bool { return g.known < v && v <= g.active }
 
-// policyKeys returns the keys whose effect the client does not know.
-func (g versionGap) policyKeys() []string { return policy.KeysAdded(int(g.known), int(g.active)) }
+// policyKeys returns the keys whose effect, or whose value in a definition, the client does not know.
+func (g versionGap) policyKeys(definition table.Table) []string {
+	keys := policy.KeysAdded(int(g.known), int(g.active))
+	if g.has(policy.RateUnitVersion) && policy.HasRateUnit(definition) {
+		keys = append(keys, policy.DispatchRate)
+	}
+	return keys
+}
 
 // errOldClient has CodeInvalid, because old clients try again after CodeConflict or CodeUnsupported.
 func errOldClient(what string) error {
@@ -107,7 +113,7 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	maps.Copy(after, policy.LabelMap(c.Options.Set.Labels))
 	was, next := policy.ReadLabels(queue, before), policy.ReadLabels(queue, after)
 	given, kept := policySettings(before), policySettings(after)
-	for _, key := range gap.policyKeys() {
+	for _, key := range gap.policyKeys(given) {
 		switch {
 		// The change removes the key from the policy or from the given settings. Or it changes the setting itself:
 		// the import of a file can reset the value and keep the label.
@@ -198,7 +204,7 @@ func (c *conn) checkOldPolicies(rules *access.Rules, m *transport.Control) error
 		}
 		for _, p := range policies {
 			definition, _ := policy.InForce(p) // an invalid one has no keys
-			for _, key := range gap.policyKeys() {
+			for _, key := range gap.policyKeys(definition) {
 				if hasKey(definition, key) {
 					return errOldClient(fmt.Sprintf("the key %q of policy %q in vhost %q", key, p.Name, v))
 				}

@@ -89,6 +89,16 @@ func TestAKeyIsGuardedFromItsVersionOnAgainstOlderClients(t *testing.T) {
 	}
 }
 
+func TestAPolicyWithAQuotaIsGuardedAgainstOlderClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, current := olderAndNew(t, 7, 8)
+		for rate, want := range map[string]api.Code{`12`: api.CodeOK, `"12/m"`: api.CodeInvalid} {
+			require.Equal(t, api.CodeOK, current.setPolicy("a", "p", `{"dispatch-rate":`+rate+`}`))
+			require.Equal(t, want, old.setPolicy("a", "p", `{}`), rate)
+		}
+	})
+}
+
 func TestAnOldClientChangesAPolicyWhoseNewKeyHasNoEffectYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, _ := olderAndNew(t, 5, command.VersionCurrent)

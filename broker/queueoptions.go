@@ -81,6 +81,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 		return refuse(code, "%s", text)
 	}
 	// Some options need a later machine version. The highest comes first, because it includes the others.
+	if c.NamesDispatchQuota() {
+		return in.require(command.VersionDispatchQuota, "a dispatch rate per minute or hour")
+	}
 	if c.NamesKeepRejected() {
 		return in.require(command.VersionKeepRejected, "keep-rejected")
 	}
@@ -186,8 +189,9 @@ func describeOptions(c *api.OptionsChange) string {
 		parts = append(parts, "no dead-letter target")
 	}
 	parts = append(parts, c.Set.Rules.Texts()...)
-	if c.RemoveRules != 0 { // it has one bit for each option
-		parts = append(parts, "removes "+api.Count(bits.OnesCount16(uint16(c.RemoveRules)), "option"))
+	// The set has one bit for each option. Each change of the dispatch rate names the quota, even if there is none.
+	if removed := c.RemoveRules &^ api.RuleDispatchQuota; removed != 0 {
+		parts = append(parts, "removes "+api.Count(bits.OnesCount16(uint16(removed)), "option"))
 	}
 	if n := len(c.Set.Labels); n > 0 {
 		parts = append(parts, "sets "+api.Count(n, "label"))

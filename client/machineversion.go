@@ -32,6 +32,9 @@ const versionKeepRejected = 7
 // versionTenantMaxLeased is the first machine version with QueueOptions.TenantMaxLeased.
 const versionTenantMaxLeased = 7
 
+// versionDispatchQuota is the first machine version with QueueOptions.DispatchQuota.
+const versionDispatchQuota = 8
+
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 

@@ -28,7 +28,7 @@ type Subscription struct {
 	Session  bool
 	Settings QueueSettings
 	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge,
-	// WaitForRetry, TenantMaxLeased and DeadLetterTTL, as QueueOptions.Rules returns them. QueueOptions has their
+	// WaitForRetry, TenantMaxLeased, DispatchQuota and DeadLetterTTL, as QueueOptions.Rules returns them. QueueOptions has their
 	// machine versions. An existing subscription that lacks one of them counts as one with other settings.
 	Rules QueueRules
 }

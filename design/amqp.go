@@ -26,7 +26,7 @@ type Step struct {
 // AMQPSteps returns the way to the setup for AMQP programs, which declare the queue themselves.
 func (s *Setup) AMQPSteps() []Step {
 	steps := []Step{{"A policy cannot make a memory queue. Create it first, and let your programs declare it as durable and without arguments.",
-		withOptions(remedy.Ferry("queue create", s.Queue), Options(s.Settings))}}
+		withOptions(remedy.Ferry("queue create", s.Queue), s.Options())}}
 	if s.Settings.Durability != client.DurabilityMemory {
 		steps = s.policySteps()
 	}
@@ -50,7 +50,8 @@ func (s *Setup) policySteps() []Step {
 // policyKeys returns the definition of the policy, and the settings that have no key. It names the native defaults
 // that an AMQP queue lacks, because the forecast assumes them.
 func (s *Setup) policyKeys() (keys table.Table, rest []Option) {
-	set, q := &s.Settings, &settings.Queue{QueueSettings: s.Settings, QueueOptions: client.QueueOptions{KeepRejected: true}}
+	set, q := &s.Settings, s.queue(s.Settings)
+	q.KeepRejected = true
 	for _, key := range policy.SettingKeys {
 		one := settings.ByFlag(key)
 		if !one.In(q).IsZero() || key == "retry" || key == "failure-limit" {

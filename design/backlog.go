@@ -63,8 +63,8 @@ func (s *Setup) capacity(n *Needs) float64 {
 		handlers = min(handlers, n.Groups*max(1, s.Settings.GroupBatch))
 	}
 	c := float64(handlers) / t.service
-	if rate := s.Settings.DispatchRate; rate > 0 {
-		c = min(c, float64(rate))
+	if rate := s.queue(s.Settings).Rate(); rate.Count > 0 {
+		c = min(c, float64(rate.Count)/float64(rate.Seconds))
 	}
 	return c / perMessage
 }

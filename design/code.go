@@ -22,9 +22,21 @@ type Option struct {
 }
 
 // Options returns the settings that differ from the defaults.
-func Options(s client.QueueSettings) []Option {
-	var all []Option
-	q := &settings.Queue{QueueSettings: s}
+func Options(s client.QueueSettings) []Option { return optionsOf(&settings.Queue{QueueSettings: s}) }
+
+// Options returns the settings of the setup that differ from the defaults.
+func (s *Setup) Options() []Option { return optionsOf(s.queue(s.Settings)) }
+
+// queue returns some settings together with the quota of the setup.
+func (s *Setup) queue(set client.QueueSettings) *settings.Queue {
+	q := &settings.Queue{QueueSettings: set}
+	if s.DispatchQuota.IsQuota() {
+		settings.DispatchRate.Set(q, s.DispatchQuota)
+	}
+	return q
+}
+
+func optionsOf(q *settings.Queue) (all []Option) {
 	for _, one := range settings.WithoutOptions() {
 		if !one.In(q).IsZero() {
 			all = append(all, optionOf(one, q))
@@ -108,13 +120,13 @@ func (s *Setup) ShardHint() string {
 func (s *Setup) Commands() []string {
 	set, topic := s.split()
 	if s.Topic() == "" {
-		return []string{withOptions(remedy.Ferry("queue create", s.Queue), Options(set))}
+		return []string{withOptions(remedy.Ferry("queue create", s.Queue), s.Options())}
 	}
 	subscribe := remedy.Ferry("topic subscribe", s.Topic(), s.Queue)
 	if s.required() {
 		subscribe = subscribe.Flag("--required")
 	}
-	return []string{withOptions(remedy.Ferry("topic create", s.Topic()), Options(topic)), withOptions(subscribe, Options(set))}
+	return []string{withOptions(remedy.Ferry("topic create", s.Topic()), Options(topic)), withOptions(subscribe, optionsOf(s.queue(set)))}
 }
 
 // split returns the settings of the queue, and those of its topic if it has one.
@@ -144,6 +156,10 @@ func withOptions(c *remedy.Command, options []Option) string {
 // processes of the setup.
 func (s *Setup) Program() string {
 	set, ofTopic := s.split()
+	quota := ""
+	if r := s.DispatchQuota; r.IsQuota() {
+		set.DispatchRate, quota = 0, fmt.Sprintf("DispatchQuota: client.Per%s(%d)", map[uint32]string{60: "Minute", 3600: "Hour"}[r.Seconds], r.Count)
+	}
 	queue, topic, answer := literal(set), literal(ofTopic), s.Needs.Answer == Yes
 	message, parameters := s.message()
 	var text strings.Builder
@@ -151,7 +167,7 @@ func (s *Setup) Program() string {
 		"Queue": s.Queue, "Topic": s.Topic(), "Required": s.required(), "Processes": s.Processes,
 		"Settings": queue, "TopicSettings": topic, "Time": answer || strings.Contains(queue+topic, "time."),
 		"Concurrency": s.Concurrency, "Prefetch": s.Prefetch, "Message": message, "Parameters": parameters,
-		"Acks": s.Needs.Acks(), "Confirm": s.required(),
+		"Acks": s.Needs.Acks(), "Confirm": s.required(), "Quota": quota,
 		"Answer": answer, "NoRetry": s.Needs.Twice == No, "Downstream": s.Needs.DownstreamAway > 0,
 	})
 	if err != nil {
@@ -262,8 +278,11 @@ func create(ctx context.Context, conn *client.Conn) error {
 	}
 	_, err := conn.SubscribeIfMissing(ctx, client.Subscription{
 		Topic: "{{.Topic}}", Queue: "{{.Queue}}", Required: {{.Required}},
-		Settings: client.QueueSettings{ {{- .Settings -}} },
+		Settings: client.QueueSettings{ {{- .Settings -}} },{{if .Quota}}
+		Rules: client.QueueRules{ {{- .Quota -}} },{{end}}
 	})
+{{- else if .Quota}}
+	_, err := conn.CreateQueueWithOptions(ctx, "{{.Queue}}", client.QueueSettings{ {{- .Settings -}} }, client.QueueOptions{ {{- .Quota -}} })
 {{- else}}
 	_, err := conn.CreateQueueIfMissing(ctx, "{{.Queue}}", client.QueueSettings{ {{- .Settings -}} })
 {{- end}}

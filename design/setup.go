@@ -25,6 +25,8 @@ type Setup struct {
 	Reasons     []Reason
 
 	AMQPName string // of the queue in its vhost; it is needed only if Queue ends with a hash
+
+	DispatchQuota api.Rate // a dispatch rate per minute or hour, in place of that in Settings
 }
 
 // Reason says why a value was chosen. Name is the flag of the value.

@@ -93,7 +93,7 @@ func (s *checker) checkThrottling(q *queue) error {
 		}
 	}
 	// The token bucket of the rate limit holds at most one burst. It counts in fractions of a token.
-	if b := q.bucket; b != nil && (b.tokens < 0 || b.tokens > int64(q.settings.DispatchBurst)*wholeToken ||
+	if b := q.bucket; b != nil && (b.tokens < 0 || b.tokens > q.fullBucket() ||
 		b.at > s.clock.LeaseMillis || b.due < 0) {
 		return fmt.Errorf("bucket %+v", *b)
 	}

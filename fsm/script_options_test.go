@@ -26,7 +26,7 @@ func (l *scriptLine) options() api.QueueOptions {
 }
 
 // rules parses: [owned] [auto-delete] [unused=ms] [ready=N] [ready-bytes=N] [refuse] [highest=N] [drop-dead] [dlx=exchange[:key]]
-// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms] [wait-for-retry] [keep-rejected]
+// [unique] [unique-replace] [dlq-ttl=ms] [min-age=ms] [wait-for-retry] [keep-rejected] [quota=12/m]
 func (l *scriptLine) rules() api.QueueRules {
 	limit := func(key string) api.Limit {
 		_, set := l.get(key)
@@ -36,6 +36,7 @@ func (l *scriptLine) rules() api.QueueRules {
 		MaxReadyBytes: limit("ready-bytes"), RefuseWhenFull: l.flag("refuse"), MaxPriority: limit("highest"), DropDeadLetters: l.flag("drop-dead"),
 		Unique: l.flag("unique"), UniqueReplace: l.flag("unique-replace"), DeadLetterTTLMs: l.num("dlq-ttl", 0), MinAgeMs: l.num("min-age", 0),
 		WaitForRetry: l.flag("wait-for-retry"), KeepRejected: l.flag("keep-rejected")}
+	r.DispatchQuota, _ = api.ParseRate(l.text("quota"))
 	route := &r.DeadLetterRoute
 	_, route.Set = l.get("dlx")
 	route.Exchange, route.Key, route.HasKey = strings.Cut(l.text("dlx"), ":")

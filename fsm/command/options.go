@@ -40,6 +40,12 @@ const VersionTenantMaxLeased Version = 7
 // LimitsTenantLeases reports whether a fair queue can limit the leased messages of each tenant.
 func (v Version) LimitsTenantLeases() bool { return v >= VersionTenantMaxLeased }
 
+// VersionDispatchQuota is the first version with the option DispatchQuota.
+const VersionDispatchQuota Version = 8
+
+// KnowsQuotas reports whether a dispatch rate can be per minute or per hour.
+func (v Version) KnowsQuotas() bool { return v >= VersionDispatchQuota }
+
 // RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
 // age counts from then, and its deliveries say that it was moved.
 func (v Version) RemembersMoves() bool { return v >= 4 }
@@ -159,8 +165,9 @@ func (f *codec) options(o *api.QueueOptions) {
 	f.bool(&r.Unique)
 	f.bool(&r.UniqueReplace)
 	f.uint(&r.DeadLetterTTLMs)
-	// Versions 4, 6 and 7 have added fields. A field is written, even as zero, if a later one is set.
-	needs7 := r.KeepRejected || r.TenantMaxLeased != 0
+	// Versions 4, 6, 7 and 8 have added fields. A field is written, even as zero, if a later one is set.
+	needs8 := r.DispatchQuota != api.Rate{}
+	needs7 := r.KeepRejected || r.TenantMaxLeased != 0 || needs8
 	if !f.extended(r.MinAgeMs != 0 || r.WaitForRetry || needs7) {
 		return
 	}
@@ -173,8 +180,13 @@ func (f *codec) options(o *api.QueueOptions) {
 		return
 	}
 	f.bool(&r.KeepRejected)
-	if f.extended(r.TenantMaxLeased != 0) {
-		f.uint(&r.TenantMaxLeased)
+	if !f.extended(r.TenantMaxLeased != 0 || needs8) {
+		return
+	}
+	f.uint(&r.TenantMaxLeased)
+	if f.extended(needs8) {
+		f.uint32(&r.DispatchQuota.Count)
+		f.uint32(&r.DispatchQuota.Seconds)
 	}
 }
 

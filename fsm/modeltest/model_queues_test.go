@@ -19,7 +19,7 @@ func goodName(name string) bool {
 }
 
 func (m *Model) create(x *command.QueueCreate) Outcome {
-	s, fault := withDefaults(x.Settings)
+	s, fault := withDefaults(roundedRate(x.Settings, x.Options.Rules.DispatchQuota))
 	change := api.OptionsChange{Set: x.Options}
 	switch q := m.queues[x.Queue]; {
 	case !goodName(x.Queue):
@@ -103,9 +103,20 @@ func (m *Model) update(x *command.QueueUpdate) Outcome {
 	if q == nil {
 		return answer(code)
 	}
-	s, fault := withDefaults(x.Settings)
+	s, quota := x.Settings, q.options.rules.DispatchQuota
+	if quota.Count > 0 && s.DispatchRate == 0 {
+		s.DispatchRate, s.DispatchBurst = q.settings.DispatchRate, q.settings.DispatchBurst
+	}
+	return m.updateTo(q, s, quota)
+}
+
+func (m *Model) updateTo(q *queue, wanted api.QueueSettings, quota api.Rate) Outcome {
+	s, fault := withDefaults(wanted)
 	if fault != api.CodeOK {
 		return answer(fault)
+	}
+	if s != roundedRate(s, quota) {
+		return answer(api.CodeInvalid)
 	}
 	if q.subscription != nil {
 		if !validFor(s, q.subscription.required) {
@@ -119,13 +130,16 @@ func (m *Model) update(x *command.QueueUpdate) Outcome {
 	if q.needsRelist(s) && !affords(&m.work.subqueues, q.subqueueCount(), m.bounds.Subqueues) {
 		return busy(api.CauseEntry)
 	}
+	q.fillBucket(m.clock.LeaseMillis)
+	if quota != q.options.rules.DispatchQuota {
+		q.setQuota(quota)
+	}
 	m.applySettings(q, s)
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
 // applySettings replaces the settings of a queue.
 func (m *Model) applySettings(q *queue, s api.QueueSettings) {
-	q.fillBucket(m.clock.LeaseMillis)
 	old := q.settings
 	q.settings, q.dlq.settings = s, deadLetterSettings(s)
 	m.setBreaker(q)
@@ -133,7 +147,11 @@ func (m *Model) applySettings(q *queue, s api.QueueSettings) {
 		q.weights = map[string]uint32{}
 	}
 	if old.DispatchRate != s.DispatchRate || old.DispatchBurst != s.DispatchBurst {
-		q.fullBucket(m.clock.LeaseMillis)
+		if quota := q.options.rules.DispatchQuota; quota.Count > 0 && old.DispatchRate > 0 {
+			q.setQuota(quota)
+		} else {
+			q.fullBucket(m.clock.LeaseMillis)
+		}
 	}
 	if (s.Exclusive && !old.Exclusive) || (old.GroupFailure == api.GroupSkip && s.GroupFailure != api.GroupSkip) {
 		for _, msg := range slices.Clone(q.messages) {

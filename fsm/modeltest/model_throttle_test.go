@@ -1,6 +1,8 @@
 package modeltest
 
 import (
+	"cmp"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -190,34 +192,55 @@ func (b *breaker) info(v command.Version, now command.Clock) api.BreakerInfo {
 	}
 }
 
-// bucket is a token bucket. Each delivery takes a token, which is counted in thousandths.
+// bucket is a token bucket. Each delivery takes a token, which has a part for each millisecond of the rate's unit.
 type bucket struct {
 	tokens int64
 	at     int64 // lease clock when tokens were last added
 }
 
-const tokenWhole = 1000
+func (q *queue) tokenWhole() int64 {
+	return 1000 * int64(max(1, q.options.rules.DispatchQuota.Seconds))
+}
 
-// fillBucket adds the tokens since the last call: a rate of r a second is r thousandths a
+func (q *queue) partsPerMilli() int64 {
+	return int64(cmp.Or(q.options.rules.DispatchQuota.Count, q.settings.DispatchRate))
+}
+
+// roundedRate returns the settings with the rate that a quota gives them.
+func roundedRate(s api.QueueSettings, quota api.Rate) api.QueueSettings {
+	if quota.Count > 0 {
+		s.DispatchRate = (quota.Count + quota.Seconds - 1) / quota.Seconds
+	}
+	return s
+}
+
+// setQuota keeps the whole thousandths of tokens, up to the burst.
+func (q *queue) setQuota(quota api.Rate) {
+	thousandths := min(q.bucket.tokens*1000/q.tokenWhole(), 1000*int64(q.settings.DispatchBurst))
+	q.options.rules.DispatchQuota = quota
+	q.bucket.tokens = thousandths * q.tokenWhole() / 1000
+}
+
+// fillBucket adds the tokens since the last call: a rate of r is r parts a
 // millisecond.
 func (q *queue) fillBucket(now int64) {
-	full := int64(q.settings.DispatchBurst) * tokenWhole
-	q.bucket.tokens = min(full, q.bucket.tokens+(now-q.bucket.at)*int64(q.settings.DispatchRate))
+	full := int64(q.settings.DispatchBurst) * q.tokenWhole()
+	q.bucket.tokens = min(full, q.bucket.tokens+(now-q.bucket.at)*q.partsPerMilli())
 	q.bucket.at = now
 }
 
 // fullBucket sets the tokens to their maximum.
 func (q *queue) fullBucket(now int64) {
-	q.bucket = bucket{tokens: int64(q.settings.DispatchBurst) * tokenWhole, at: now}
+	q.bucket = bucket{tokens: int64(q.settings.DispatchBurst) * q.tokenWhole(), at: now}
 }
 
 func (q *queue) limited() bool { return q.settings.DispatchRate > 0 }
 
 // hasToken reports whether the rate limit allows one more delivery.
-func (q *queue) hasToken() bool { return !q.limited() || q.bucket.tokens >= tokenWhole }
+func (q *queue) hasToken() bool { return !q.limited() || q.bucket.tokens >= q.tokenWhole() }
 
 func (q *queue) takeToken() {
 	if q.limited() {
-		q.bucket.tokens -= tokenWhole
+		q.bucket.tokens -= q.tokenWhole()
 	}
 }

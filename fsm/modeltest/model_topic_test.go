@@ -137,7 +137,7 @@ func (m *Model) topicDelete(x *command.TopicDelete) Outcome {
 func (m *Model) subscribe(x *command.Subscribe) Outcome {
 	want := *x
 	want.OpHeader, want.IfMissing = command.OpHeader{}, false
-	s, fault := withDefaults(want.Settings)
+	s, fault := withDefaults(roundedRate(want.Settings, x.Options.Rules.DispatchQuota))
 	s = adjustSettings(s, x.Required)
 	want.Settings = s
 	t, q, change := m.topics[x.Topic], m.queues[x.Queue], api.OptionsChange{Set: x.Options}

@@ -75,6 +75,9 @@ func (m *Model) refusesOptions(old options, c api.OptionsChange) api.Code {
 }
 
 func (m *Model) changeOptions(x *command.QueueOptions) Outcome {
+	if x.Change.NamesDispatchQuota() {
+		return m.change(&command.QueueChange{Queue: x.Queue, Change: api.QueueChange{Options: x.Change}})
+	}
 	return m.changeOptionsIf(x, func(*queue) Outcome { return answer(api.CodeOK) })
 }
 
@@ -93,7 +96,7 @@ func (m *Model) change(x *command.QueueChange) Outcome {
 		}
 	}
 	return m.changeOptionsIf(&command.QueueOptions{Queue: x.Queue, Change: o}, func(q *queue) Outcome {
-		return m.update(&command.QueueUpdate{Queue: x.Queue, Settings: settingsAfter(q.settings, c)})
+		return m.updateTo(q, roundedRate(settingsAfter(q.settings, c), o.Set.Rules.DispatchQuota), q.options.after(o).rules.DispatchQuota)
 	})
 }
 
@@ -172,6 +175,7 @@ func (g *generator) changeOptions(t *rapid.T) Command {
 	x.Change = api.OptionsChange{Set: g.options(t), RemoveTarget: percent(t, "remove target") < 20}
 	if percent(t, "remove rules") < 30 {
 		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 11+onlyIf(g.m.version >= 4, 1)+onlyIf(g.m.version >= 6, 1)+onlyIf(g.m.version >= 7, 1)))
+		x.Change.RemoveRules |= onlyIf(g.m.version >= 8 && percent(t, "remove quota") < 50, api.RuleDispatchQuota)
 	}
 	for range choose(t, "removed labels", 0, 0, 1, 2) {
 		x.Change.RemoveLabels = append(x.Change.RemoveLabels, choose(t, "label", labelNames...))

@@ -43,6 +43,7 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.Unique = set.Unique || set.UniqueReplace || (r.Unique && kept(api.RuleUnique))
 	next.DeadLetterTTLMs = cmp.Or(set.DeadLetterTTLMs, onlyIf(kept(api.RuleDeadLetterTTL), r.DeadLetterTTLMs))
 	next.MinAgeMs = cmp.Or(set.MinAgeMs, onlyIf(kept(api.RuleMinAge), r.MinAgeMs))
+	next.DispatchQuota = cmp.Or(set.DispatchQuota, onlyIf(kept(api.RuleDispatchQuota), r.DispatchQuota))
 	next.ExpiresAfterMs = cmp.Or(set.ExpiresAfterMs, onlyIf(kept(api.RuleExpiresAfter), r.ExpiresAfterMs))
 	next.MaxReady = cmp.Or(set.MaxReady, onlyIf(kept(api.RuleMaxReady), r.MaxReady))
 	next.MaxReadyBytes = cmp.Or(set.MaxReadyBytes, onlyIf(kept(api.RuleMaxReadyBytes), r.MaxReadyBytes))
@@ -75,6 +76,9 @@ func (q *queue) setOptions(o options) {
 	if was := q.options.rules; o.rules.AutoDelete != was.AutoDelete || o.rules.ExpiresAfterMs != was.ExpiresAfterMs {
 		q.lifetime.consumed = q.lifetime.consumed && o.rules.AutoDelete
 		q.renew()
+	}
+	if o.rules.DispatchQuota != q.options.rules.DispatchQuota {
+		q.setQuota(o.rules.DispatchQuota)
 	}
 	q.options = o
 }
@@ -285,6 +289,9 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 	}
 	r.WaitForRetry = g.m.version >= 6 && percent(t, "wait for retry") < 50
 	r.KeepRejected = g.m.version >= 7 && percent(t, "keep rejected") < 40
+	if g.m.version >= 8 && percent(t, "has quota") < 15 {
+		r.DispatchQuota = choose(t, "quota", api.Rate{Count: 12, Seconds: 60}, api.Rate{Count: 1300, Seconds: 60}, api.Rate{Count: 7000, Seconds: 3600})
+	}
 	r.Unique, r.UniqueReplace = g.jobRules(t)
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}

@@ -116,7 +116,7 @@ func (q *queue) nextToken(now int64) int64 {
 	if msg := q.nextMessage(); msg == nil || msg.suspect || q.nextConsumer(msg) == nil {
 		return 0
 	}
-	for has := q.bucket.tokens; has < tokenWhole; has += int64(q.settings.DispatchRate) {
+	for has := q.bucket.tokens; has < q.tokenWhole(); has += q.partsPerMilli() {
 		now++
 	}
 	return now

@@ -51,6 +51,12 @@ func settingFields() (all fields) {
 		if s.Kind == settings.Name {
 			f = checked(f, checkNameOrNone)
 		}
+		if s == settings.DispatchRate {
+			f.orText = checked(text(s.Field), func(rate string) error {
+				_, err := s.Parse(rate)
+				return err
+			})
+		}
 		all = append(all, f)
 	}
 	return all
@@ -109,6 +115,8 @@ func describeSettings(d map[string]any) {
 			properties(name)[s.Field] = schemaOf(s)
 		}
 	}
+	properties("Queue")["dispatch_quota"] = map[string]any{"type": "string",
+		"description": "a dispatch rate per minute or hour, such as 12/m; dispatch_rate has it per second, rounded up"}
 	for _, s := range settings.All { // an answer has no bounds, because a dead-letter queue has zeros
 		if shown := properties("Queue"); shown[s.Field] == nil {
 			schema := map[string]any{"type": schemaOf(s)["type"]}
@@ -127,6 +135,11 @@ func (v values) change() settings.Change {
 		if f := queueFields[i]; v.has(f) {
 			c.Values[s] = s.FromJSON(v[f])
 		}
+	}
+	if rate, isText := c.Values[settings.DispatchRate].(string); isText {
+		c.Values[settings.DispatchRate], _ = settings.DispatchRate.Parse(rate) // its field has checked it
+	} else {
+		c.KeepsQuota = true
 	}
 	return c
 }

@@ -64,6 +64,7 @@ func (c *QueueChange) SettingsFrom(was QueueSettings) QueueSettings {
 	changeField(&s.DedupMs, set.DedupMs, c.Named&SettingDedup)
 	changeField(&s.Breaker, set.Breaker, c.Named&SettingBreaker)
 	changeField(&s.DispatchRate, set.DispatchRate, c.Named&SettingDispatchRate)
+	s = s.WithQuota(c.Options.Set.Rules.DispatchQuota)
 	if s.DedupMs == 0 {
 		s.DedupCapacity = 0
 	}

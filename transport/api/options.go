@@ -67,6 +67,11 @@ func (c *OptionsChange) NamesTenantMaxLeased() bool {
 	return c.Set.Rules.TenantMaxLeased != 0 || c.RemoveRules&RuleTenantMaxLeased != 0
 }
 
+// NamesDispatchQuota reports whether the change sets or removes DispatchQuota, which needs machine version 8.
+func (c *OptionsChange) NamesDispatchQuota() bool {
+	return c.Set.Rules.DispatchQuota != Rate{} || c.RemoveRules&RuleDispatchQuota != 0
+}
+
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (c *OptionsChange) Fault() (Code, string) {
@@ -85,11 +90,8 @@ func (c *OptionsChange) Fault() (Code, string) {
 	if fault := c.Set.Rules.Fault(); fault != "" {
 		return CodeInvalid, fault
 	}
-	switch {
-	case c.Set.DeadLetterTarget != "" && c.Set.Rules.DeadLetterRoute.Set:
+	if c.Set.DeadLetterTarget != "" && c.Set.Rules.DeadLetterRoute.Set {
 		return CodeInvalid, "a queue has either a dead-letter target or a dead-letter exchange"
-	case c.RemoveRules&^allRules != 0:
-		return CodeInvalid, "an option to remove is unknown"
 	}
 	return CodeOK, ""
 }

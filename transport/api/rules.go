@@ -45,12 +45,16 @@ type QueueRules struct {
 
 	KeepRejected    bool   // DropDeadLetters drops only overflow, and rejected and failed letters wait for a route
 	TenantMaxLeased uint64 // messages of one tenant of a fair queue that may be leased at once; 0: no limit
+
+	// From machine version 8 on:
+
+	DispatchQuota Rate // a dispatch rate per minute or hour; QueueSettings.DispatchRate then has it rounded up
 }
 
 // FitSubscription reports whether a subscription can have the rules.
 func (r QueueRules) FitSubscription() bool {
 	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs,
-		WaitForRetry: r.WaitForRetry, TenantMaxLeased: r.TenantMaxLeased}
+		WaitForRetry: r.WaitForRetry, TenantMaxLeased: r.TenantMaxLeased, DispatchQuota: r.DispatchQuota}
 }
 
 // OrNone returns the rules, or for nil the zero value.
@@ -100,8 +104,7 @@ const (
 	RuleWaitForRetry
 	RuleKeepRejected
 	RuleTenantMaxLeased
-
-	allRules = RuleTenantMaxLeased<<1 - 1
+	RuleDispatchQuota // leaves the rounded QueueSettings.DispatchRate, unless the change names that too
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -122,6 +125,7 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeField(&r.WaitForRetry, set.WaitForRetry, remove&RuleWaitForRetry)
 	changeField(&r.KeepRejected, set.KeepRejected, remove&RuleKeepRejected)
 	changeField(&r.TenantMaxLeased, set.TenantMaxLeased, remove&RuleTenantMaxLeased)
+	changeField(&r.DispatchQuota, set.DispatchQuota, remove&RuleDispatchQuota)
 	return r
 }
 
@@ -140,6 +144,8 @@ func (r QueueRules) Fault() string {
 		return "the time to live of dead letters is longer than ten years"
 	case r.MinAgeMs > TenYearsMillis:
 		return "the minimum age is longer than ten years"
+	case r.DispatchQuota != Rate{} && !r.DispatchQuota.IsQuota():
+		return "a dispatch quota is at least 1 delivery in 60 or 3600 seconds"
 	case r.MaxPriority.Max > HighestPriority:
 		return fmt.Sprintf("the highest priority is above %d", HighestPriority)
 	case len(route.Exchange) > MaxNameBytes:
@@ -176,6 +182,7 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.MinAgeMs > 0, "no message expires before it has waited %s", duration.Format(time.Duration(r.MinAgeMs)*time.Millisecond))
 	add(r.WaitForRetry, "waits for retries")
 	add(r.TenantMaxLeased > 0, "at most %s for each tenant", Count(r.TenantMaxLeased, "leased message"))
+	add(r.DispatchQuota.IsQuota(), "delivers at most %s", r.DispatchQuota.Text())
 	add(r.Unique && !r.UniqueReplace, "unique jobs")
 	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts

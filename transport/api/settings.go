@@ -111,6 +111,12 @@ type QueueSettings struct {
 	DispatchBurst uint32 `json:"dispatch_burst,omitempty"` // 0: a tenth of the rate, at least 1
 }
 
+// WithQuota returns the settings of a queue with a QueueRules.DispatchQuota, which may be none.
+func (s QueueSettings) WithQuota(quota Rate) QueueSettings {
+	s.DispatchRate = quota.Or(s.DispatchRate).RoundedUp()
+	return s
+}
+
 // RetrySpread is the random part of retry delays: up to one part in RetrySpread is
 // subtracted, so that messages that failed together are not tried together again.
 const RetrySpread = 4

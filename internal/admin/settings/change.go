@@ -15,6 +15,8 @@ type Change struct {
 	Values map[*Setting]any // each has passed Check
 	Flags  bool             // texts name flags instead of fields
 
+	KeepsQuota bool // a rate per second may be a rounded quota that a program has read, so it replaces none
+
 	Labels map[string]string // only for Create
 }
 
@@ -64,6 +66,9 @@ func (c Change) Operation() client.QueueChange {
 		if v == s.byDefault && (s != Key || c.has(Exchange.Flag)) {
 			op.RemoveRules |= s.rule
 		}
+	}
+	if c.has(DispatchRate.Flag) && !c.KeepsQuota {
+		op.RemoveRules |= api.RuleDispatchQuota
 	}
 	if c.has(Target.Flag) {
 		op.DeadLetterTarget = &q.DeadLetterTarget
@@ -115,7 +120,7 @@ func (c Change) Conflicts(q *client.QueueInfo) (all []Conflict) {
 		above := fmt.Sprintf("%v is above %%s, %v", base, most)
 		add(base > most, "retry-base", "retry-max", above, above+", and no retry waits longer than that: raise retry-max")
 	}
-	add(c.has("dispatch-burst") && s.DispatchBurst > 0 && s.DispatchRate == 0, "dispatch-burst", "dispatch-rate", "it needs %s", "")
+	add(c.has("dispatch-burst") && s.DispatchBurst > 0 && s.Rate().Count == 0, "dispatch-burst", "dispatch-rate", "it needs %s", "")
 	if c.has("dedup-window") || c.has("dedup-capacity") {
 		add(s.Dedup > 0 && s.DedupCapacity == 0, "dedup-window", "dedup-capacity", "it needs %s", "")
 		add(s.Dedup == 0 && s.DedupCapacity > 0, "dedup-capacity", "dedup-window", "it needs %s", "")

@@ -62,7 +62,7 @@ func Describe(q *client.QueueInfo, more map[Line]string) (special, usual []strin
 	add(LineConsumers, either(s.Exclusive, "1", "any number"))
 	add(LineTenants, either(s.Fair, "take turns", "ignored"))
 	add(LineDedup, DedupText(s.Dedup, q.DedupIDs, s.DedupCapacity))
-	add(LineRate, either(s.DispatchRate > 0, fmt.Sprintf("%s a second, bursts of %d", api.Count(s.DispatchRate, "message"), s.DispatchBurst), unlimited))
+	add(LineRate, either(s.DispatchRate > 0, fmt.Sprintf("%s, bursts of %d", s.Rate().Text(), s.DispatchBurst), unlimited))
 	for _, one := range All {
 		if one.Line == "" {
 			add(Line("--"+one.Flag), s.Text(one.Flag))
@@ -100,6 +100,7 @@ func targetText(q *client.QueueInfo) string {
 
 func rulesText(q *client.QueueInfo) string {
 	rules := q.Rules
+	rules.DispatchQuota = api.Rate{} // LineRate has it
 	if forwards(q) {
 		rules.DeadLetterRoute, rules.DropDeadLetters = api.DeadLetterRoute{}, false // it has no effect then
 	}

@@ -23,6 +23,9 @@ type Queue struct {
 // Of returns the settings of an existing queue.
 func Of(q *client.QueueInfo) *Queue { return &Queue{q.Settings, q.Options()} }
 
+// Rate returns the dispatch rate in its own unit.
+func (q *Queue) Rate() api.Rate { return q.DispatchQuota.Or(uint32(q.DispatchRate)) }
+
 // Kind says how the values of a setting are written. The comments name their type. A setting whose field
 // is behind a pointer also has the value nil.
 type Kind uint8
@@ -30,7 +33,7 @@ type Kind uint8
 const (
 	Switch   Kind = iota // bool
 	Word                 // string; its field has the index in Words
-	Number               // int
+	Number               // int; or api.Rate, see isRate
 	Count                // uint64
 	Size                 // uint64
 	Duration             // time.Duration
@@ -110,6 +113,12 @@ func WithoutOptions() []*Setting {
 // IsOption reports whether the setting is a field of client.QueueOptions, and so needs machine version 3.
 func (s *Setting) IsOption() bool { return s.rule != 0 }
 
+// isRate reports whether the setting is the dispatch rate. It has a second field, DispatchQuota, and its value
+// is an api.Rate if that is set.
+func (s *Setting) isRate() bool { return s.bit == api.SettingDispatchRate }
+
+func (s *Setting) isQuotaIn(q *Queue) bool { return s.isRate() && q.DispatchQuota != api.Rate{} }
+
 // IsText reports whether users choose the text of a value.
 func (s *Setting) IsText() bool { return s.Kind == Name || s.Kind == Text }
 
@@ -138,6 +147,8 @@ func (s *Setting) In(q *Queue) reflect.Value {
 // Stored returns the value of the setting in q, which may be a zero that stands for the default.
 func (s *Setting) Stored(q *Queue) any {
 	switch f := s.In(q); {
+	case s.isQuotaIn(q):
+		return q.DispatchQuota
 	case !f.IsValid():
 		return nil
 	case s.Kind == Word:
@@ -151,7 +162,7 @@ func (s *Setting) Stored(q *Queue) any {
 
 // Get returns the value of the setting in q, with the default in place of a zero that stands for it.
 func (s *Setting) Get(q *Queue) any {
-	if s.byDefault != nil && s.In(q).IsZero() {
+	if s.byDefault != nil && s.In(q).IsZero() && !s.isQuotaIn(q) {
 		return s.byDefault
 	}
 	return s.Stored(q)
@@ -165,6 +176,11 @@ func (s *Setting) Set(q *Queue, v any) {
 	if s.Kind == Word {
 		v = slices.Index(s.Words, v.(string))
 	}
+	if s.isRate() {
+		if q.DispatchQuota, _ = v.(api.Rate); s.isQuotaIn(q) {
+			v = q.DispatchQuota.RoundedUp()
+		}
+	}
 	f := reflect.ValueOf(q).Elem()
 	for _, i := range s.index {
 		if f = f.Field(i); f.Kind() == reflect.Pointer && f.IsNil() {
@@ -177,6 +193,9 @@ func (s *Setting) Set(q *Queue, v any) {
 
 // Copy gives the setting in q the value that it has in another queue, also nil. It is not for Exchange and Key.
 func (s *Setting) Copy(q, from *Queue) {
+	if s.isRate() {
+		q.DispatchQuota = from.DispatchQuota
+	}
 	reflect.ValueOf(q).Elem().FieldByIndex(s.index).Set(reflect.ValueOf(from).Elem().FieldByIndex(s.index))
 }
 
@@ -250,6 +269,12 @@ func (s *Setting) parse(text string) (any, error) {
 func (s *Setting) parseWhole(text string) (any, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
+	case s.isRate() && err != nil:
+		r, err := api.ParseRate(text)
+		if r.IsQuota() {
+			return r, nil
+		}
+		return int(r.Count), err
 	case s.None != "" && text == s.None:
 		return s.FromJSON(int64(-1)), nil
 	case s.None != "" && (err != nil || n < s.Min || n > s.Max):

@@ -17,6 +17,7 @@ import (
 func TestEveryFieldHasARow(t *testing.T) {
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Queue]()) {
 		hasRow := slices.ContainsFunc(All, func(s *Setting) bool { return strings.HasPrefix(s.Go+".", f.Name+".") })
+		hasRow = hasRow || f.Name == "DispatchQuota" // the second field of dispatch-rate
 		assert.True(t, hasRow || f.Anonymous || f.Name == "Labels" || f.Name == "Owned", f.Name)
 	}
 }
@@ -42,7 +43,7 @@ func TestErrorsNameFlagsOrFields(t *testing.T) {
 
 func TestValuesAreReadAsTheyAreWritten(t *testing.T) {
 	for flag, text := range map[string]string{"ttl": "7d", "max-bytes": "1GB", "failure-limit": "unlimited", "starvation-guard": "off",
-		"retry": "linear", "fair": "true", "max-messages": "18446744073709551615", "group-batch": "3", "max-ready": "0", "max-ready-bytes": "off"} {
+		"retry": "linear", "fair": "true", "max-messages": "18446744073709551615", "group-batch": "3", "dispatch-rate": "12/m", "max-ready": "0", "max-ready-bytes": "off"} {
 		s := ByFlag(flag)
 		v, err := s.Parse(text)
 		require.NoError(t, err, flag)
@@ -51,7 +52,7 @@ func TestValuesAreReadAsTheyAreWritten(t *testing.T) {
 		assert.Equal(t, text, q.Text(flag), flag)
 	}
 	for flag, text := range map[string]string{"ttl": "7", "max-messages": "-1", "failure-limit": "0", "fair": "yes", "retry": "", "group-batch": "-3",
-		"max-ready": "-1", "max-priority": "32", "min-age": "1us", "lease": "0"} {
+		"max-ready": "-1", "max-priority": "32", "min-age": "1us", "lease": "0", "dispatch-rate": "0/m"} {
 		_, err := ByFlag(flag).Parse(text)
 		assert.Error(t, err, flag)
 	}

@@ -44,11 +44,12 @@ const (
 
 // The settings that code outside of the table names.
 var (
-	Durability = ByFlag("durability")
-	Overflow   = ByFlag("overflow")
-	Target     = ByFlag("dead-letter-to")
-	Exchange   = ByFlag("dead-letter-exchange")
-	Key        = ByFlag("dead-letter-key")
+	Durability   = ByFlag("durability")
+	Overflow     = ByFlag("overflow")
+	DispatchRate = ByFlag("dispatch-rate")
+	Target       = ByFlag("dead-letter-to")
+	Exchange     = ByFlag("dead-letter-exchange")
+	Key          = ByFlag("dead-letter-key")
 )
 
 // All has every field of client.QueueSettings and client.QueueOptions, except for the labels and the owner.
@@ -113,10 +114,10 @@ var All = complete([]*Setting{
 		Help: "send only probes to consumers that keep failing (circuit breaker)"},
 	{Flag: "dispatch-rate", Field: "dispatch_rate", Go: "DispatchRate", bit: api.SettingDispatchRate, scope: anySubscription,
 		Kind: Number, Max: math.MaxUint32, Group: Order, Line: LineRate,
-		Help: "limit of deliveries per second; 0: no limit"},
+		Help: "highest rate of deliveries: a number per second, or a text like 12/m or 1000/h; 0: no limit"},
 	{Flag: "dispatch-burst", Field: "dispatch_burst", Go: "DispatchBurst", bit: api.SettingDispatchBurst, scope: anySubscription,
 		Kind: Number, Max: math.MaxUint32, Group: Order, Line: LineRate,
-		Help: "limit of deliveries at once; 0: a tenth of the rate"},
+		Help: "limit of deliveries at once; 0: a tenth of the rate per second, at least 1"},
 	{Flag: "durability", Field: "durability", Go: "Durability", scope: Topics | NewSubscriptions,
 		Kind: Word, Words: []string{"disk", "memory"}, Group: Common, Line: LineDurability,
 		Help: "where a majority has a message when it is confirmed: disk, or memory, which is faster and loses the last seconds if a majority crashes"},

@@ -24,6 +24,7 @@ type Options struct {
 	WaitForRetry       bool    `json:"wait_for_retry,omitempty"`
 	KeepRejected       bool    `json:"keep_rejected,omitempty"`
 	TenantMaxLeased    uint64  `json:"tenant_max_leased,omitempty"`
+	DispatchQuota      *string `json:"dispatch_quota,omitempty"` // such as "12/m"; dispatch_rate has it rounded up
 }
 
 func optionsOf(q *client.QueueInfo) Options {
@@ -35,6 +36,7 @@ func optionsOf(q *client.QueueInfo) Options {
 		DeadLetterExchange: optional(route.Set, route.Exchange), DeadLetterKey: optional(route.HasKey, route.Key),
 		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace, MinAgeMillis: r.MinAgeMs,
 		WaitForRetry: r.WaitForRetry, KeepRejected: r.KeepRejected, TenantMaxLeased: r.TenantMaxLeased,
+		DispatchQuota: optional(r.DispatchQuota.IsQuota(), r.DispatchQuota.String()),
 	}
 }
 

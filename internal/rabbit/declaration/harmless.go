@@ -52,7 +52,7 @@ var keyRules = []keyRule{
 	// A queue that delivers more slowly can reach its TTL or its length limit.
 	{[]string{"dispatch-rate", "dispatch-burst"}, func(was, next *settings.Queue) bool {
 		burst := cmp.Or(next.DispatchBurst, max(1, next.DispatchRate/10))
-		return lowers(was.DispatchRate, next.DispatchRate) || (next.DispatchRate > 0 && burst < was.DispatchBurst)
+		return next.Rate().Below(was.Rate()) || (next.DispatchRate > 0 && burst < was.DispatchBurst)
 	}},
 	{[]string{policy.TenantMaxLeased}, func(was, next *settings.Queue) bool { return lowers(was.TenantMaxLeased, next.TenantMaxLeased) }},
 

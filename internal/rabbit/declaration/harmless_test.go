@@ -69,7 +69,7 @@ func TestTheLeaderChangesAKeyOnlyTowardsKeepingMessages(t *testing.T) {
 		{`"keep-rejected":true`, ``},
 		{`"drop-dead-letters":false`, ``},
 		{``, `"consumer-timeout":9000`, `"consumer-timeout":5000`},
-		{``, `"dispatch-rate":900`, `"dispatch-rate":9,"dispatch-burst":5`, `"dispatch-rate":9`},
+		{``, `"dispatch-rate":900`, `"dispatch-rate":9,"dispatch-burst":5`, `"dispatch-rate":9`, `"dispatch-rate":"1000/h"`, `"dispatch-rate":"12/m"`},
 		{``, `"tenant-max-leased":9`, `"tenant-max-leased":5`},
 		{``, `"dedup-window":"1m","dedup-capacity":9`, `"dedup-window":"1m","dedup-capacity":5`},
 		{``, `"unique":true`},

@@ -123,6 +123,12 @@ func WithoutNewKeys(p access.Policy, version int) (_ access.Policy, had []string
 			needed = max(needed, policy.AcceptedSince(key))
 		}
 	}
+	if version < policy.RateUnitVersion && policy.HasRateUnit(all) {
+		needed = max(needed, policy.RateUnitVersion)
+		if !slices.Contains(had, policy.DispatchRate) {
+			had = append(had, policy.DispatchRate)
+		}
+	}
 	if len(had) > 0 {
 		p.Definition = []byte(all.Without(had...).String())
 	}

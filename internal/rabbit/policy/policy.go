@@ -67,7 +67,17 @@ const (
 	Fair          = "fair"
 
 	TenantMaxLeased = "tenant-max-leased"
+	DispatchRate    = "dispatch-rate"
 )
+
+// RateUnitVersion is the first machine version in which DispatchRate can have a unit, as in "12/m".
+const RateUnitVersion = 8
+
+// HasRateUnit reports whether a definition needs RateUnitVersion. Earlier releases would ignore its rate.
+func HasRateUnit(definition table.Table) bool {
+	v, has := definition.Get(DispatchRate)
+	return has && strings.Contains(v.String(), "/")
+}
 
 // DedupVersion is the first machine version in which policies and arguments give deduplication and fairness.
 // Earlier releases refuse these keys, so no stored policy has them.
@@ -115,7 +125,7 @@ var keyTable = []keyRow{
 	{"retry-factor", setting, 5, "RetryFactor"},
 	{"failure-limit", setting, 5, "FailureLimit"},
 	{"breaker", setting, 5, "Breaker"},
-	{"dispatch-rate", setting, 5, "DispatchRate"},
+	{DispatchRate, setting, 5, "DispatchRate"},
 	{"dispatch-burst", setting, 5, "DispatchBurst"},
 	{DropDead, setting, 5, "DropDeadLetters"},
 	{"dlq-ttl", setting, 5, "DeadLetterTTLMs"},
@@ -339,21 +349,30 @@ func ChooseUntil(deadline time.Time, x *access.Extras, v vhost.Name, ofType, nam
 
 // mergeSettings returns the SettingKeys of two policies. The lower limit wins, and otherwise the operator policy.
 func mergeSettings(operator, ordinary table.Table) (merged table.Table) {
-	limit := func(v table.Value) int64 {
-		n, _ := strconv.ParseInt(v.String(), 10, 64)
-		return cmp.Or(n, math.MaxInt64) // 0 and "unlimited" are none
-	}
 	for _, key := range SettingKeys {
 		first, byOperator := operator.Get(key)
 		second, byOrdinary := ordinary.Get(key)
-		isLimit := key == "failure-limit" || key == "dispatch-rate" || key == TenantMaxLeased
-		if byOrdinary && (!byOperator || (isLimit && limit(second) < limit(first))) {
+		if byOrdinary && (!byOperator || isLower(key, second, first)) {
 			merged = merged.With(key, second)
 		} else if byOperator {
 			merged = merged.With(key, first)
 		}
 	}
 	return merged
+}
+
+// isLower reports whether a key is a limit, and its value a is below b.
+func isLower(key string, a, b table.Value) bool {
+	if key == DispatchRate {
+		first, _ := api.ParseRate(a.String())
+		second, _ := api.ParseRate(b.String())
+		return first.Below(second)
+	}
+	limit := func(v table.Value) int64 {
+		n, _ := strconv.ParseInt(v.String(), 10, 64)
+		return cmp.Or(n, math.MaxInt64) // 0 and "unlimited" are none
+	}
+	return (key == "failure-limit" || key == TenantMaxLeased) && limit(a) < limit(b)
 }
 
 // SameKeys reports whether two choices have the same keys and values.

@@ -113,7 +113,7 @@ func (o *designFlags) choose(queue string, needs design.Needs, given settings.Ch
 	if err != nil {
 		return nil, mistakes(err)
 	}
-	s.Settings = q.Settings
+	s.Settings, s.DispatchQuota = q.Settings, q.Rules.DispatchQuota
 	s.Resize(o.processes, o.concurrency, o.prefetch)
 	return s, nil
 }
@@ -249,7 +249,7 @@ func choices(s *design.Setup, flags *pflag.FlagSet) []view.Choice {
 	}
 	handlers := reason("handlers", flags.Changed("processes") && flags.Changed("concurrency"))
 	all := []view.Choice{{Name: "handlers", Value: strconv.Itoa(s.Processes * s.Concurrency), Reason: handlers}}
-	for _, o := range design.Options(s.Settings) {
+	for _, o := range s.Options() {
 		all = append(all, view.Choice{Name: o.Flag, Value: cmp.Or(o.Value, "on"), Reason: reason(o.Flag, flags.Changed(o.Flag))})
 	}
 	return all

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,11 +39,36 @@ func addSettings(c *cobra.Command, rows []*settings.Setting) *settingFlags {
 		default:
 			f.String(s.Flag, s.Default, s.Help)
 		}
+		if s == settings.DispatchRate {
+			flag := f.Lookup(s.Flag)
+			flag.Value = &rateValue{Value: flag.Value}
+			flag.Usage = strings.Replace(s.Help, "rate", "`rate`", 1) // the help shows this word as the type
+		}
 		if s.Words != nil {
 			words(c, s.Flag, s.Words)
 		}
 	}
 	return &settingFlags{f, rows}
+}
+
+// rateValue is a flag of the type int that also takes a text, such as 12/m. The setting checks the text.
+type rateValue struct {
+	pflag.Value
+	text *string
+}
+
+func (v *rateValue) Set(text string) error {
+	if v.text = nil; v.Value.Set(text) != nil {
+		v.text = &text
+	}
+	return nil
+}
+
+func (v *rateValue) String() string {
+	if v.text != nil {
+		return *v.text
+	}
+	return v.Value.String()
 }
 
 // usageByPurpose prints the usage of a command, with the flags of settings in their groups.

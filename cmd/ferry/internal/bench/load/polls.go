@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/ferrymq/ferrymq/client"
 )
 
 // pollsOpening limits the polls that connect at the same time.
@@ -39,7 +37,7 @@ func (p Polls) Run(ctx context.Context, o Options, without, with func() error) (
 		}
 	}()
 	for range p.Queues {
-		queue, err := newQueue(ctx, conns[0], client.QueueSettings{})
+		queue, err := newQueue(ctx, conns[0])
 		if err != nil {
 			return err
 		}

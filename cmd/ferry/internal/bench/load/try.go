@@ -97,7 +97,8 @@ func Try(ctx context.Context, s *design.Setup, o TryOptions, tick func(messages 
 	if err != nil {
 		return r, err
 	}
-	queue, err := newQueue(ctx, conns[0], s.Settings)
+	queue := randomName()
+	_, err = conns[0].CreateQueueWithOptions(ctx, queue, s.Settings, client.QueueOptions{DispatchQuota: s.DispatchQuota})
 	if err != nil {
 		return r, err
 	}

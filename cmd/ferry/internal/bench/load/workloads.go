@@ -345,7 +345,7 @@ func withQueue(ctx context.Context, o Options, f func(c *client.Conn, queue stri
 	if err != nil {
 		return err
 	}
-	queue, err := newQueue(ctx, conns[0], client.QueueSettings{})
+	queue, err := newQueue(ctx, conns[0])
 	if err != nil {
 		return err
 	}
@@ -353,9 +353,9 @@ func withQueue(ctx context.Context, o Options, f func(c *client.Conn, queue stri
 }
 
 // newQueue creates a queue with a random name.
-func newQueue(ctx context.Context, c *client.Conn, s client.QueueSettings) (string, error) {
+func newQueue(ctx context.Context, c *client.Conn) (string, error) {
 	queue := randomName()
-	return queue, c.CreateQueue(ctx, queue, s)
+	return queue, c.CreateQueue(ctx, queue, client.QueueSettings{})
 }
 
 // deleteQueue deletes a queue, also after the end of ctx.
