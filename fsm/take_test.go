@@ -119,6 +119,25 @@ func TestTakesAreListedBetweenConsumersButNotCounted(t *testing.T) {
 	require.Equal(t, 2, d.s.Sessions().Consumers)
 }
 
+func TestAckAfterANackRemovesOnlyAMessageTakenThroughSQS(t *testing.T) {
+	for _, x := range []struct {
+		door    string
+		version command.Version
+		want    api.Code
+	}{{"sqs", 8, api.CodeOK}, {"sqs", 7, api.CodeLeaseLost}, {"http", 8, api.CodeLeaseLost}, {"amqp", 8, api.CodeLeaseLost}, {"", 8, api.CodeLeaseLost}} {
+		d := newUsersDriver(t)
+		d.ok(&command.SetVersion{Version: x.version})
+		d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q"})
+		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 1, Records: testRecords(1, 4)})
+		ack := d.takeThrough(x.door, "q", 1, api.ActionAck)
+		nack := ack[0]
+		nack.Action, nack.Reason = api.ActionNack, api.ReasonMessage
+		d.ok(&command.Settle{OpHeader: d.as(""), Items: []api.SettleItem{nack}})
+		require.Equal(t, x.want, d.code(&command.Settle{OpHeader: d.as(""), Items: ack}), "%+v", x)
+		require.Equal(t, x.want == api.CodeOK, d.queue("q").Bytes == 0, "%+v", x)
+	}
+}
+
 func TestTakenMessageThatFailsWithoutEndLetsOthersPass(t *testing.T) {
 	for _, x := range []struct {
 		door     string

@@ -233,6 +233,10 @@ func (v Version) ProbesAllTenants() bool { return v >= 7 }
 // whether only message groups count for the limit of groups.
 func (v Version) SharesTurns() bool { return v >= 8 }
 
+// AcksAfterTimeoutZero reports whether a lease that was taken through SQS and nacked is answered like one that has
+// run out, so that a late ack may remove its message.
+func (v Version) AcksAfterTimeoutZero() bool { return v >= 8 }
+
 // ReservesTakes reports whether a queue with few takes may exceed the limit of its shard.
 func (v Version) ReservesTakes() bool { return v >= 8 }
 

@@ -202,7 +202,10 @@ func (m *Model) endLease(msg *message, e ending) {
 		m.unreserve(c)
 	}
 	msg.lastToken, msg.lastEnd = msg.token, e.cause
-	msg.takeRanOut = c.isTake() && e.cause == api.CauseExpired
+	if m.version >= 8 && c.taker.Door == "sqs" && e.failed && e.cause == api.CauseSettled { // a visibility timeout of 0
+		msg.lastEnd = api.CauseExpired
+	}
+	msg.takeRanOut = c.isTake() && msg.lastEnd == api.CauseExpired
 	msg.holder, msg.token, msg.extended, msg.probe = nil, 0, false, 0
 	msg.status = ready
 	if m.version < 6 {

@@ -115,6 +115,8 @@ func TestSQSFindsEachBrokenPromise(t *testing.T) {
 		"late extension":              standard(1).get(1).wait(9).change(1, 60).work(1),
 		"late deletion":               standard(1).get(1).wait(9).delete(1).work(1),
 		"late deletion refused":       fifo(1).get(1).wait(9).delete(1).refused("InvalidParameterValue").work(1),
+		"deleted after timeout 0":     standard(1).fail(1).delete(1).get(),
+		"refused after timeout 0":     fifo(1).fail(1).delete(1).refused("InvalidParameterValue").work(1),
 		"perhaps deleted":             standard(1, 2).work(1).unanswered().work(2).unanswered().wait(9).work(1),
 		"dead letter":                 standard(1).fail(1).fail(1).dead(1),
 		"dead after a lost answer":    standard(1).fail(1).get().unanswered().dead(1),

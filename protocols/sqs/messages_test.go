@@ -29,6 +29,7 @@ func TestMessages(t *testing.T) {
 		"a large message of another client is received whole": largeMessageOfAnotherClient,
 		"are hidden and return":                               visibility,
 		"are deleted by their newest handle":                  handles,
+		"are deleted after a visibility timeout of 0":         deleteAfterRelease,
 		"have a result each in a batch":                       batches,
 		"keep their order in a FIFO queue":                    fifoOrder,
 		"are deduplicated in a FIFO queue":                    fifoDeduplication,
@@ -181,6 +182,43 @@ func handles(c *caller) {
 	c.delete(q, newest) // late
 	c.delete(q, newest)
 	assert.Equal(c, "0 0 0", c.counts(q))
+}
+
+func deleteAfterRelease(c *caller) {
+	release := func(q string) answer {
+		m := c.one(q)
+		c.hide(q, m, 0)
+		return m
+	}
+	deleteBatch := func(q string, m answer) []string {
+		return outcomes(c.ok("DeleteMessageBatch", on(q, "Entries", []object{{"Id": "a", "ReceiptHandle": m.ReceiptHandle}})))
+	}
+	q := c.queue()
+	c.send(q, "x")
+	older, newest := release(q), release(q)
+	c.delete(q, older)
+	assert.Equal(c, "1 0 0", c.counts(q))
+	c.delete(q, newest)
+	require.Equal(c, "0 0 0", c.counts(q))
+
+	c.send(q, "x", "MessageGroupId", "tenant")
+	m := release(q)
+	c.hide(q, m, 0) // an SDK repeats it if the answer is lost
+	assert.Equal(c, []string{"a"}, deleteBatch(q, m))
+	assert.Equal(c, "0 0 0", c.counts(q))
+
+	c.send(q, "x")
+	m = release(q)
+	c.one(q)
+	c.delete(q, m)
+	assert.Equal(c, "0 1 0", c.counts(q), "the next receiver keeps it")
+
+	q = c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true")
+	c.send(q, "x", "MessageGroupId", "g")
+	m = release(q)
+	c.refused("InvalidParameterValue", "expired", "DeleteMessage", on(q, "ReceiptHandle", m.ReceiptHandle))
+	assert.Equal(c, []string{"a InvalidParameterValue"}, deleteBatch(q, m))
+	assert.Equal(c, "1 0 0", c.counts(q))
 }
 
 func batches(c *caller) {
