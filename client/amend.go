@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -29,7 +31,8 @@ type Move struct {
 	Reset bool
 }
 
-// DeleteMessages deletes messages of a queue, unless they are leased to a consumer.
+// DeleteMessages deletes messages of a queue, unless they are leased to a consumer. To delete a
+// leased message, call PauseQueue and RequeueMessages before, and ResumeQueue afterwards.
 //
 // errs has one entry for each ref, in the same order, and nil for each deleted message. An
 // entry Is ErrNotFound if the message does not exist any more, and ErrInUse if it is
@@ -212,6 +215,9 @@ func (c *Conn) EditMessage(ctx context.Context, queue string, ref MessageRef, m 
 		ctl.messages, ctl.bytes, ctl.largest = 1, len(a.Record), record.LogicalSize(&content)
 		return ctl
 	})
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeInUse {
+		e.Detail += ". " + leasedAdvice(queue, ref.ID)
+	}
 	if err != nil {
 		return MessageRef{}, err
 	}
@@ -371,10 +377,22 @@ func (c *Conn) amendOnce(ctx context.Context, name string, a transport.Amend, re
 			if v.Code == api.CodeInvalid && r.Detail != "" {
 				detail += ": " + r.Detail
 			}
+			if v.Code == api.CodeInUse {
+				detail += ": a consumer holds it. " + leasedAdvice(a.Queue, refs[i].ID)
+			}
 			errs[i] = verdictError(name, a.Queue, sc.nodeName(), v, detail)
 		}
 	}
 	return errs, nil
+}
+
+// leasedAdvice says how to change a message that a consumer holds.
+func leasedAdvice(queue string, id MessageID) string {
+	if strings.HasSuffix(queue, api.DeadLetterSuffix) { // a dead letter cannot be requeued
+		return "Stop that consumer or wait until its lease ends, and try again"
+	}
+	return fmt.Sprintf("To take it away, run `%s` and `%s`. Then try again, and run `%s`. The consumer may still finish its work",
+		remedy.Ferry("queue pause", queue), remedy.Ferry("message requeue", queue, id.String()), remedy.Ferry("queue resume", queue))
 }
 
 // OpenBreaker opens the circuit breaker of a queue, which stops deliveries until

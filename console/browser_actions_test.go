@@ -314,7 +314,7 @@ func selectsMessages(u user) {
 	require.Eventually(u, func() bool { return u.queue("many").Leased == 1 }, shownWithin, 10*time.Millisecond)
 	u.submit()
 	u.sees("dialog #failure", "3 of 4 messages deleted")
-	u.sees("dialog #failure", u.messages("many")[0].ID.String()+": a consumer holds it")
+	u.sees("dialog #failure", u.messages("many")[0].ID.String()+": a consumer holds it. To take it away, pause the queue")
 	u.sees("dialog h2", "Delete 1 message")
 	u.sees("#selected", "1 selected")
 	u.looksGood()

@@ -132,7 +132,7 @@ func (t *task) amend(result string, change func(queue string, refs ...client.Mes
 	var failures []error
 	for i, err := range errs {
 		if err != nil {
-			left, failures = append(left, t.on["id"][i]), append(failures, fmt.Errorf("%v: %w", refs[i].ID, plainly(err)))
+			left, failures = append(left, t.on["id"][i]), append(failures, fmt.Errorf("%v: %w", refs[i].ID, plainly(t.Text("queue"), err)))
 		}
 	}
 	if left == nil {
@@ -152,11 +152,15 @@ func (t *task) amend(result string, change func(queue string, refs ...client.Mes
 }
 
 // plainly returns the usual reasons why one message is not changed in fewer words.
-func plainly(err error) error {
-	if errors.Is(err, client.ErrInUse) {
-		return &Refusal{Status: statusOf(err), Reason: "a consumer holds it"}
+func plainly(queue string, err error) error {
+	if !errors.Is(err, client.ErrInUse) {
+		return err
 	}
-	return err
+	advice := "To take it away, pause the queue and requeue the message. Then try again, and resume the queue"
+	if strings.HasSuffix(queue, api.DeadLetterSuffix) { // a dead letter cannot be requeued
+		advice = "Stop that consumer or wait until its lease ends, and try again"
+	}
+	return &Refusal{Status: statusOf(err), Reason: "a consumer holds it. " + advice}
 }
 
 // remove is like amend for an action after which the messages are not in the queue, so that the page

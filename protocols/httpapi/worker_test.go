@@ -41,7 +41,7 @@ func jobByKey(c caller, q string) {
 	c.want(400, "GET "+path+"?dedup_id=").says("invalid", "empty")
 
 	c.want(204, "DELETE "+path+"?dedup_id=a")
-	c.want(409, "DELETE "+path+"?dedup_id=a").has("error.code", "in_use")
+	c.want(409, "DELETE "+path+"?dedup_id=a").says("in_use", "ferry message requeue "+q+" "+first)
 	c.want(204, "POST leases/"+handle+"/reject")
 	c.want(404, "DELETE "+path+"?dedup_id=a").says("not_found", "no job")
 	c.want(200, "GET "+path).has("messages.0.id", other, "messages.1", nil)

@@ -63,6 +63,7 @@ func TestChangeMessages(t *testing.T) {
 	require.Equal(t, 1, v.Messages)
 	require.Equal(t, "0-12-0", v.Failed[0].ID)
 	require.Contains(t, v.Failed[0].Error, "in use")
+	require.Contains(t, v.Failed[0].Error, "`ferry queue pause orders` and `ferry message requeue orders 0-12-0`")
 }
 
 func TestEditMessage(t *testing.T) {
