@@ -27,6 +27,9 @@ func reasonsOf(s fsm.View, x fsm.Explanation) (reasons []transport.ExplainReason
 		case api.ExplainUnreadable, api.ExplainTooLarge, api.ExplainSendMemory, api.ExplainAbandoned:
 			r.Name = fmt.Sprintf("%d-%d-%d", y.ID.Group, y.ID.Index, y.ID.Position)
 		}
+		if y.AtLeast { // the texts of such causes begin with their count
+			r.Text = "at least " + r.Text
+		}
 		// An older machine version also reports a lack of memory as ExplainTooLarge.
 		if y.Kind == api.ExplainTooLarge && !s.Version().NamesMemoryWaits() {
 			r.Text += ". Raise --memory-limit instead if a memory pool is full"

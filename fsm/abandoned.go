@@ -54,6 +54,7 @@ func (e *explainer) abandoned() {
 			looked++
 			return looked < explainMax
 		})
+		y.AtLeast = looked < t.lease.Len()
 	}
 	e.add(y.Count > 0, y)
 }

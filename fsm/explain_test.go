@@ -50,6 +50,28 @@ func TestExplainTellsWhatIsTaken(t *testing.T) {
 	}
 }
 
+func TestExplainSaysWhenItHasNotCountedAllGroups(t *testing.T) {
+	d := newUsersDriver(t)
+	d.ok(&command.SetVersion{Version: command.VersionCurrent})
+	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q"})
+	d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 2, Records: recordsOfKind(2, 4, record.Message{GroupKey: "busy"})})
+	d.takeAs("", "q", 60_000)
+	for groups := 1; ; groups += api.MaxItems {
+		want := ExplainedCause{Kind: api.ExplainGroupsBusy, Count: 1, AtLeast: groups > explainMax}
+		if x, _ := d.s.Explain("q", 1); !slices.Contains(x.Reasons, want) {
+			t.Fatalf("%d groups: %+v", groups, x.Reasons)
+		}
+		if want.AtLeast {
+			return
+		}
+		var records []byte
+		for i := range api.MaxItems {
+			records = append(records, recordsOfKind(1, 4, record.Message{GroupKey: fmt.Sprint(groups + i)})...)
+		}
+		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: api.MaxItems, Records: records})
+	}
+}
+
 // sizes is the number of sizes that are tried, from 0 on.
 const sizes = 100
 
