@@ -160,16 +160,23 @@ type Flags struct {
 func Register(set *pflag.FlagSet) *Flags {
 	f := &Flags{given: map[string]*given{}}
 	set.StringVar(&f.file, "config", "", "YAML file whose keys are the names of these flags (FERRY_CONFIG)")
+	set.Lookup("config").Annotations = map[string][]string{groupAnnotation: {commonGroup}}
 	for _, o := range options(Default()) {
 		g := &given{kind: o.kind, separator: o.separator, text: o.show()}
 		f.given[o.name] = g
 		flag := set.VarPF(g, o.name, "", o.usage+" ("+o.env()+")")
+		flag.Annotations = map[string][]string{groupAnnotation: {o.group}}
 		if o.kind == "bool" {
 			flag.NoOptDefVal = "true"
 		}
 	}
 	return f
 }
+
+const groupAnnotation = "group"
+
+// GroupOf returns the heading under which the help lists a flag, or "" if Register has not made the flag.
+func GroupOf(flag *pflag.Flag) string { return strings.Join(flag.Annotations[groupAnnotation], "") }
 
 // given is the text of a flag.
 type given struct {

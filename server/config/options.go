@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ import (
 type option struct {
 	name  string
 	kind  string // for help
+	group string // heading in the help
 	usage string
 	store func(text string) error
 	show  func() string
@@ -36,65 +38,92 @@ func (o *option) env() string {
 	return "FERRY_" + strings.ToUpper(strings.ReplaceAll(o.name, "-", "_"))
 }
 
-// options returns the table of all settings of c.
+// options returns the table of all settings of c, in the order of the help.
 func options(c *Config) []*option {
-	return append([]*option{
-		text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
-		text("zone", &c.Zone, "zone of this node, such as its rack or data centre: the replicas of a shard are placed in different zones"),
-		text("data", &c.Data, "data directory"),
-		text("definitions", &c.Definitions, "file of definitions, ours or RabbitMQ's: create what the cluster lacks before the node is ready, and its users if the cluster has none"),
-		text("listen", &c.Listen, "address for clients, nodes and Raft"),
-		text("advertise", &c.Advertise, "address for connections of other nodes (default: --listen)"),
-		text("advertise-client", &c.AdvertiseClient, "address for connections of clients (default: --advertise)"),
-		text("gossip", &c.Gossip, "address for gossip, TCP and UDP"),
-		text("advertise-gossip", &c.AdvertiseGossip, "address for gossip of other nodes (default: --gossip)"),
-		text("http", &c.HTTP, "address for /metrics, /livez and /readyz, or off"),
-		text("api", &c.API, "address for the HTTP API and for Amazon SQS, such as 127.0.0.1:7703, or off"),
-		text("api-url", &c.APIURL, "URL under which programs reach --api, for the URLs of SQS queues (default: the scheme and host of each request)"),
-		text("amqp", &c.AMQP, "address for AMQP 0-9-1, the protocol of RabbitMQ, such as 127.0.0.1:5672, or off"),
-		list("join", &c.Join, "gossip addresses of other nodes"),
-		number("bootstrap-expect", &c.BootstrapExpect, "form a new cluster when this number of nodes have found each other; 0: never"),
-		text("cluster-key-file", &c.ClusterKeyFile, "file with the secret with which nodes authenticate each other (at least 32 bytes)"),
-		boolean("compress", &c.Compress, "compress the traffic with the other nodes that have this flag: fewer bytes between zones, for more CPU time"),
-		boolean("without-cluster-key", &c.WithoutClusterKey, "accept every node that reaches the ports, also outside loopback"),
-		text("cluster-key-accept", &c.ClusterKeyAccept, "file with a second cluster key that is accepted but not used, to change the key without a restart; it may be missing or empty"),
-		text("sqs-key-file", &c.SQSKeyFile, "file with the secret from which all nodes compute the keys of ferry user aws-keys (at least 32 bytes); with --secure: its sqs.key, if that exists"),
-		boolean("encrypted-disks", &c.EncryptedDisks, "state that the disks of all nodes are encrypted, so that SQS clients may set SqsManagedSseEnabled; FerryMQ itself encrypts no files"),
-		text("secure", &c.Secure, "this node's directory from ferry secure init: sets its name, certificates and cluster key; clients of a new cluster need credentials"),
-		text("tls-cert", &c.TLSCert, "PEM file with this node's certificate and its intermediates; read again every 10s"),
-		text("tls-key", &c.TLSKey, "PEM file with the key of --tls-cert"),
-		text("tls-ca", &c.TLSCA, "PEM file with the CAs that issue the certificates of nodes and users"),
-		text("tls", &c.TLS, "require, or accept to allow plain connections too while a cluster moves to TLS (default: require if there is a certificate)"),
-		boolean("passwords-without-tls", &c.PasswordsWithoutTLS, "accept passwords from other machines without TLS, although the network can read them"),
-		boolean("tokens-without-tls", &c.TokensWithoutTLS, "accept tokens and SQS signatures from other machines without TLS, for a proxy or service mesh that ends TLS"),
-		boolean("without-auth", &c.WithoutAuth, "do not warn that clients without credentials may do everything"),
-		text("audit-log", &c.AuditLog, "file for the audit log, as JSON lines (default: the log, with audit=true)"),
-		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; the version in force, on one node, keeps a downgrade possible; 0: no limit"),
-		text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
-		timeout("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
-		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
-		size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
-		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB; less on a small or nearly full disk"),
-		mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: publishes are refused when message bodies in memory, or messages without their bodies, use half of it, or all live data three quarters; a size, or a percentage of the memory of the cgroup or machine; 0: none"),
-		mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data directory has less free space: 5%, 1GiB, or the smaller of both; 0: never"),
-		size("message-max", &c.MessageMax, "largest message that this node accepts: 1KiB to 16MiB; headers count, but above 1MiB they get 128KiB more (default: 1/64 of --memory-limit, 1MiB to 16MiB)"),
-		number("connections", &c.Connections, "limit of client connections; lower if the process may open few files"),
-		number("publish-rate", &c.PublishRate, "limit of published messages per second and connection; 0: none"),
-		number("publish-burst", &c.PublishBurst, "limit of messages that a connection publishes at once (default: --publish-rate)"),
-		number("metric-queues", &c.MetricQueues, "number of queues with metrics of their own; if there are more, the busiest have them"),
-		optionalNumber("trace-events", &c.TraceEvents, "number of message events that are kept in memory for ferry trace, divided among the shards of the node; 0: none (default: one for every 4KiB of --memory-limit, 100000 to 400000)"),
-		text("log-level", &c.LogLevel, "debug, info, warn or error"),
-		text("log-format", &c.LogFormat, "text or json"),
-		timeout("raft-heartbeat-timeout", &c.HeartbeatTimeout, "time without a message of the leader until a node starts an election (default: 1s, or --raft-election-timeout if that is shorter)"),
-		timeout("raft-election-timeout", &c.ElectionTimeout, "time until a candidate repeats an election without a result (default: 1s, or --raft-heartbeat-timeout if that is longer)"),
-		timeout("raft-leader-lease-timeout", &c.LeaderLeaseTimeout, "time without a quorum until a leader steps down (default: 1s, or --raft-heartbeat-timeout if that is shorter)"),
-		timeout("raft-commit-timeout", &c.CommitTimeout, "time until an idle leader sends its commit index"),
-		timeout("shutdown-timeout", &c.ShutdownTimeout, "limit of a clean stop"),
-		boolean("pprof", &c.Pprof, "serve /debug/pprof on the HTTP address"),
-		text("console", &c.Console, "web console on the HTTP address: off, read, or write to allow changes (default: read on a loopback address, otherwise off)"),
-		boolean("console-bodies", &c.ConsoleBodies, "show headers and bodies of messages in the web console"),
-		text("console-url", &c.ConsoleURL, "URL under which people reach the web console, for the button Sign in"),
-	}, issuerOptions("oidc-", &c.OIDC)...)
+	return slices.Concat(
+		group(commonGroup,
+			text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
+			text("data", &c.Data, "data directory"),
+			text("listen", &c.Listen, "address for clients, nodes and Raft"),
+			text("amqp", &c.AMQP, "address for AMQP 0-9-1, the protocol of RabbitMQ, such as 127.0.0.1:5672, or off"),
+			text("api", &c.API, "address for the HTTP API and for Amazon SQS, such as 127.0.0.1:7703, or off"),
+			text("http", &c.HTTP, "address for the web console, /metrics, /livez and /readyz, or off"),
+			text("secure", &c.Secure, "this node's directory from ferry secure init: sets its name, certificates and cluster key; clients of a new cluster need credentials"),
+			mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: a size, or a percentage of the memory of the cgroup or machine; 0: none. Publishes stop before it is reached, first those to large queues: see docs/guides/backpressure.md"),
+			text("definitions", &c.Definitions, "file of definitions, ours or RabbitMQ's: create what the cluster lacks before the node is ready, and its users if the cluster has none"),
+		),
+		group("Cluster",
+			list("join", &c.Join, "gossip addresses of other nodes"),
+			number("bootstrap-expect", &c.BootstrapExpect, "form a new cluster when this number of nodes have found each other; 0: never"),
+			text("gossip", &c.Gossip, "address for gossip, TCP and UDP"),
+			text("advertise", &c.Advertise, "address for connections of other nodes (default: --listen)"),
+			text("advertise-client", &c.AdvertiseClient, "address for connections of clients (default: --advertise)"),
+			text("advertise-gossip", &c.AdvertiseGossip, "address for gossip of other nodes (default: --gossip)"),
+			text("api-url", &c.APIURL, "URL under which programs reach --api, for the URLs of SQS queues (default: the scheme and host of each request)"),
+			text("zone", &c.Zone, "zone of this node, such as its rack or data centre: the replicas of a shard are placed in different zones"),
+			boolean("compress", &c.Compress, "compress the traffic with the other nodes that have this flag: fewer bytes between zones, for more CPU time"),
+			number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; the version in force, on one node, keeps a downgrade possible; 0: no limit"),
+		),
+		group("Security",
+			text("cluster-key-file", &c.ClusterKeyFile, "file with the secret with which nodes authenticate each other (at least 32 bytes)"),
+			text("cluster-key-accept", &c.ClusterKeyAccept, "file with a second cluster key that is accepted but not used, to change the key without a restart; it may be missing or empty"),
+			boolean("without-cluster-key", &c.WithoutClusterKey, "accept every node that reaches the ports, also outside loopback"),
+			text("tls-cert", &c.TLSCert, "PEM file with this node's certificate and its intermediates; read again every 10s"),
+			text("tls-key", &c.TLSKey, "PEM file with the key of --tls-cert"),
+			text("tls-ca", &c.TLSCA, "PEM file with the CAs that issue the certificates of nodes and users"),
+			text("tls", &c.TLS, "require, or accept to allow plain connections too while a cluster moves to TLS (default: require if there is a certificate)"),
+			boolean("passwords-without-tls", &c.PasswordsWithoutTLS, "accept passwords from other machines without TLS, although the network can read them"),
+			boolean("tokens-without-tls", &c.TokensWithoutTLS, "accept tokens and SQS signatures from other machines without TLS, for a proxy or service mesh that ends TLS"),
+			boolean("without-auth", &c.WithoutAuth, "do not warn that clients without credentials may do everything"),
+			text("sqs-key-file", &c.SQSKeyFile, "file with the secret from which all nodes compute the keys of ferry user aws-keys (at least 32 bytes); with --secure: its sqs.key, if that exists"),
+			boolean("encrypted-disks", &c.EncryptedDisks, "state that the disks of all nodes are encrypted, so that SQS clients may set SqsManagedSseEnabled; FerryMQ itself encrypts no files"),
+		),
+		group("Limits",
+			mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data directory has less free space: 5%, 1GiB, or the smaller of both; 0: never"),
+			size("message-max", &c.MessageMax, "largest message that this node accepts: 1KiB to 16MiB; headers count, but above 1MiB they get 128KiB more (default: 1/64 of --memory-limit, 1MiB to 16MiB)"),
+			number("connections", &c.Connections, "limit of client connections; lower if the process may open few files"),
+			number("publish-rate", &c.PublishRate, "limit of published messages per second and connection; 0: none"),
+			number("publish-burst", &c.PublishBurst, "limit of messages that a connection publishes at once (default: --publish-rate)"),
+		),
+		group("Logs and metrics",
+			text("log-level", &c.LogLevel, "debug, info, warn or error"),
+			text("log-format", &c.LogFormat, "text or json"),
+			text("audit-log", &c.AuditLog, "file for the audit log, as JSON lines (default: the log, with audit=true)"),
+			number("metric-queues", &c.MetricQueues, "number of queues with metrics of their own; if there are more, the busiest have them"),
+			optionalNumber("trace-events", &c.TraceEvents, "number of message events that are kept in memory for ferry trace, divided among the shards of the node; 0: none (default: one for every 4KiB of --memory-limit, 100000 to 400000)"),
+			boolean("pprof", &c.Pprof, "serve /debug/pprof on the HTTP address"),
+		),
+		group("Web console",
+			text("console", &c.Console, "web console on the HTTP address: off, read, or write to allow changes (default: read on a loopback address, otherwise off)"),
+			boolean("console-bodies", &c.ConsoleBodies, "show headers and bodies of messages in the web console"),
+			text("console-url", &c.ConsoleURL, "URL under which people reach the web console, for the button Sign in"),
+		),
+		group("Single sign-on", issuerOptions("oidc-", &c.OIDC)...),
+		group("Storage",
+			text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
+			size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
+			size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
+			size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB; less on a small or nearly full disk"),
+		),
+		group("Timeouts",
+			timeout("shutdown-timeout", &c.ShutdownTimeout, "limit of a clean stop"),
+			timeout("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
+			timeout("raft-heartbeat-timeout", &c.HeartbeatTimeout, "time without a message of the leader until a node starts an election (default: 1s, or --raft-election-timeout if that is shorter)"),
+			timeout("raft-election-timeout", &c.ElectionTimeout, "time until a candidate repeats an election without a result (default: 1s, or --raft-heartbeat-timeout if that is longer)"),
+			timeout("raft-leader-lease-timeout", &c.LeaderLeaseTimeout, "time without a quorum until a leader steps down (default: 1s, or --raft-heartbeat-timeout if that is shorter)"),
+			timeout("raft-commit-timeout", &c.CommitTimeout, "time until an idle leader sends its commit index"),
+		),
+	)
+}
+
+const commonGroup = "Common"
+
+// group puts options under one heading of the help.
+func group(heading string, members ...*option) []*option {
+	for _, o := range members {
+		o.group = heading
+	}
+	return members
 }
 
 func text(name string, p *string, usage string) *option {

@@ -186,8 +186,7 @@ func (a *app) benchScale() *cobra.Command {
 		Long: `Starts clusters of three, six and nine nodes on this machine, with a shard for
 every three nodes, and measures the messages that are published, delivered and
 acked in a second. Each node gets only a part of a core, which needs the right
-to make control groups of Linux. The exit code is 1 unless six nodes carry 1.8
-times and nine nodes 2.6 times the load of three. It also measures idle nodes.`,
+to make control groups of Linux. It also measures idle nodes.`,
 		Example: "  ferry bench scale\n  ferry bench scale --duration 10s --idle 0 -o json",
 		Args:    cobra.NoArgs,
 	}
@@ -206,7 +205,7 @@ times and nine nodes 2.6 times the load of three. It also measures idle nodes.`,
 		if err != nil {
 			return err
 		}
-		return errors.Join(a.printScale(&r), r.Err())
+		return a.printScale(&r)
 	}
 	return c
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) groups() *cobra.Command {
-	return group("group", "Change message groups", a.groupResume())
+	return group("group", "Resume a parked message group", a.groupResume())
 }
 
 func (a *app) groupResume() *cobra.Command {

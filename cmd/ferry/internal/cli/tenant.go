@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) tenant() *cobra.Command {
-	return group("tenant", "Change tenants of fair queues", a.tenantWeight())
+	return group("tenant", "Set a tenant's share of a fair queue", a.tenantWeight())
 }
 
 func (a *app) tenantWeight() *cobra.Command {

@@ -145,8 +145,8 @@ func printable(text string) string {
 	return b.String()
 }
 
-// wrap breaks a printable text into lines, at spaces where it can. width is above 0.
-func wrap(text string, width int) (lines []string) {
+// Wrap breaks a printable text into lines, at spaces where it can. width is above 0.
+func Wrap(text string, width int) (lines []string) {
 	for len(text) > width {
 		end := strings.LastIndexByte(text[:width+1], ' ')
 		if end <= 0 {

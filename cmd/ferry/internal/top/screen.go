@@ -171,7 +171,7 @@ func (s *screen) picture(now time.Time, width, height int) string {
 	}
 	var problems []string
 	for _, p := range s.problems(now) {
-		problems = append(problems, wrap(printable(p), width)...)
+		problems = append(problems, Wrap(printable(p), width)...)
 	}
 	add(bold, problems[:min(len(problems), max(1, height/3))]...)
 	footer := "q: quit"

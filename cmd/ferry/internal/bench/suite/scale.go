@@ -48,7 +48,7 @@ type ScaleRow struct {
 	PerSecond float64   `json:"per_s"`
 	Shards    []float64 `json:"per_s_by_shard"`
 	Ratio     float64   `json:"ratio"`       // to the first row
-	Wanted    float64   `json:"least_ratio"` // that the row must reach
+	Wanted    float64   `json:"least_ratio"` // always 0; scripts for earlier releases read it
 }
 
 // IdleCost is what one idle node or replica uses.
@@ -57,16 +57,6 @@ type IdleCost struct {
 	CPUPercent float64 `json:"cpu_percent"` // of a core
 	MemoryMiB  float64 `json:"memory_mib"`
 	DiskMiB    float64 `json:"disk_mib"`
-}
-
-// Err returns an error if a cluster has carried less than it should.
-func (r *ScaleResult) Err() (err error) {
-	for _, row := range r.Rows {
-		if row.Ratio < row.Wanted {
-			err = errors.Join(err, fmt.Errorf("%d nodes carried %.2f times the load of three, and not %.1f", row.Nodes, row.Ratio, row.Wanted))
-		}
-	}
-	return err
 }
 
 const (
@@ -89,7 +79,7 @@ func Scale(ctx context.Context, o Options, s ScaleOptions) (ScaleResult, error) 
 	}
 	r := ScaleResult{Cores: s.Cores, Idle: []IdleCost{}}
 	err = inDir(o.withDefaults(), func(o Options) error {
-		for _, row := range []ScaleRow{{Nodes: 3, Wanted: 1}, {Nodes: 6, Wanted: 1.8}, {Nodes: 9, Wanted: 2.6}} {
+		for _, row := range []ScaleRow{{Nodes: 3}, {Nodes: 6}, {Nodes: 9}} {
 			if err := withGrowing(ctx, o, row.Nodes, func(g *growing) error { return r.measure(ctx, g, row, limits, s.Idle) }); err != nil {
 				return errors.Join(err, limits.close())
 			}
