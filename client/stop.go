@@ -31,6 +31,8 @@ const endWithin = 2 * time.Second
 // handlers without a limit, and for the cluster at most for the request timeout. If the
 // error Is ErrUnknownOutcome, some settles were not answered and their messages may be
 // delivered again.
+//
+// Inside a handler, Stop would wait for that handler: call it from another goroutine.
 func (k *Consumer) Stop(ctx context.Context) error {
 	k.mu.Lock()
 	k.stopWaits = true // see waitFor
