@@ -52,8 +52,8 @@ func (e *ending) advance(m *manager) {
 	switch s := m.session; {
 	case !e.wanted || isClosed(e.done): // nothing to do
 	// There is no session to end. An Attach in flight may have been sent together with its Open, so it must be
-	// awaited.
-	case m.refused || s == nil || (!s.opened && m.phase != phaseAttach):
+	// awaited. So must an operation behind them (ahead.go).
+	case m.refused || s == nil || (!s.opened && m.phase != phaseAttach && !s.mayHaveApplied()):
 		e.finish(m)
 	case m.phase != phaseLive: // not attached: End is sent anew after the next attach
 		e.stream = 0

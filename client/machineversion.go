@@ -56,6 +56,9 @@ const versionHash = 5
 // versionNoneWaiting is the first machine version with IfNoneWaiting.
 const versionNoneWaiting = 6
 
+// versionAhead is the first machine version with command.Version.OpensWithOperation.
+const versionAhead = 8
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

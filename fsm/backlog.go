@@ -216,7 +216,10 @@ func (f *targetFinder) next(p *command.CommitPublish, message []byte) []uint64 {
 
 func (s *view) Sender(h *command.OpHeader, rule HoldRule) (_ Client, works, isNew bool) {
 	x, ok := s.sessions.Get(s.byID[h.Session])
-	if !ok || h.Epoch < x.epoch || h.Number <= x.lastNumber {
+	if !ok {
+		return Client{}, false, h.Number == 1 // its Open may be just ahead of it
+	}
+	if h.Epoch < x.epoch || h.Number <= x.lastNumber {
 		return Client{}, false, false
 	}
 	for _, m := range x.consumers {

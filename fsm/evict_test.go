@@ -45,6 +45,20 @@ func TestDetachedSessionsMakeRoom(t *testing.T) {
 	}
 }
 
+// An AMQP connection that has lost the answers to its Open and its first operation repeats both.
+func TestTiedSessionKeepsItsFirstResult(t *testing.T) {
+	for version, want := range map[command.Version]bool{7: true, 8: false} {
+		d, id := newDriver(t), sessionID("page")
+		d.do(&command.SetVersion{Version: version})
+		d.do(&command.Open{Session: id}, &command.Attach{Session: id, Connection: 1, Epoch: 1, Node: "m", Boot: 7})
+		d.ok(&command.QueueCreate{OpHeader: command.OpHeader{Session: id, Connection: 1, Epoch: 1, Number: 1}, Queue: "q"})
+		d.do(&command.Detach{Session: id, Connection: 1, Epoch: 1, Node: "m", Cause: command.DetachNodeLost})
+		if got := copyOf(t, d.s).evict(func(*session) bool { return true }); got != want {
+			t.Errorf("version %d: evicted: %v", version, got)
+		}
+	}
+}
+
 // TestQueueWithDetachedConsumersIsUnused: a killed consumer prevents the deletion of its
 // queue only while it still has leases.
 func TestQueueWithDetachedConsumersIsUnused(t *testing.T) {

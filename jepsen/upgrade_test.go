@@ -96,6 +96,7 @@ func (u *rollout) replace(n *nodes.Node, e edition) {
 	for _, other := range u.cluster.Nodes() {
 		require.True(u.t, other.Running(), "%s ended: %s", other.Name, other.Tail())
 	}
+	u.publishLikePages()
 	if u.breakers != nil {
 		u.breakers.requireWaiting()
 	}
@@ -133,7 +134,11 @@ func TestRollingUpgrade(t *testing.T) {
 
 func rollingUpgrade(t *testing.T, version int) {
 	f := &fleet{released: nodestest.Release(t, version), version: version, runs: map[string]edition{}}
-	s := startFor(t, nodes.Options{Start: f.start}, upgradeMax)
+	o := nodes.Options{Start: f.start}
+	if version == nodestest.LastReleasedVersion(t) {
+		o.Addresses = nodes.LoopbackWithAMQP
+	}
+	s := startFor(t, o, upgradeMax)
 	u := &rollout{traffic: s.traffic(300), fleet: f}
 	u.servers = maps.Clone(u.serverIDs())
 	u.awaitGroup("the machine version of the release", func(g client.GroupInfo) bool { return g.MachineVersion == version })
@@ -162,6 +167,7 @@ func rollingUpgrade(t *testing.T, version int) {
 	u.awaitGroup("the newest machine version", func(g client.GroupInfo) bool {
 		return g.MachineVersion == int(command.VersionCurrent) && g.VersionNote == ""
 	})
+	u.publishLikePages()
 	if u.breakers != nil {
 		u.breakers.requireWaiting()
 		u.breakers.finish()

@@ -271,6 +271,10 @@ func (v Version) LimitsIsolation() bool { return v >= 3 }
 // owner only with all the rights that it needs, and whether that rule also covers schedules.
 func (v Version) ChecksAdoption() bool { return v >= 4 }
 
+// OpensWithOperation reports whether a gateway may send the first operation of a session behind its Open and Attach,
+// without waiting for their answers. An older leader would let such a publish into a held queue.
+func (v Version) OpensWithOperation() bool { return v >= 8 }
+
 // ChainsPublishes reports whether a publish can be chained to the one before it, so that it is not stored if
 // that one was refused (see api.Stop).
 func (v Version) ChainsPublishes() bool { return v >= 3 }

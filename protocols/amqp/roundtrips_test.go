@@ -147,11 +147,29 @@ var everyday = map[string]func(m *meter){
 		m.expect(cost{2, 2, 1}, func() { m.must(second(m.QueueDelete(m.name, false, false, false))) }, m.declareAndBind)
 	},
 	"connect, declare, bind, publish, close": func(m *meter) { // the client does not wait for the last commit
-		m.expect(cost{5, 3, 3}, nil, func() {
+		m.expect(cost{5, 2, 3}, nil, func() {
 			conn := m.connect()
 			m.publish()
 			m.must(conn.Close())
 		})
+	},
+	"connect, declare, publish without a confirm, close": func(m *meter) {
+		m.expect(cost{5, 2, 1}, nil, func() {
+			conn, err := m.node.TryDial(amqptest.Login("root", m.token, ""))
+			m.must(err)
+			ch := amqptest.Channel(m.t, conn)
+			m.must(declareQueue(m.name, nil)(ch))
+			m.must(ch.Publish("", m.name, false, false, amqp.Publishing{}))
+			m.must(conn.Close())
+		})
+	},
+	"consume an exclusive queue": func(m *meter) {
+		var queue amqp.Queue
+		m.expect(cost{1, 1, 1}, func() {
+			var err error
+			queue, err = m.QueueDeclare("", false, false, true, false, nil)
+			m.must(err)
+		}, func() { m.consume(queue.Name, 0) })
 	},
 	"SQS send":    func(m *meter) { m.expect(cost{1, 1, 0}, nil, func() { m.sqs("SendMessage", `"MessageBody":"x"`) }) },
 	"SQS receive": func(m *meter) { m.expect(cost{1, 1, 0}, m.publish, func() { m.sqsReceive() }) },
