@@ -40,7 +40,7 @@ type Trace struct {
 
 	mu       sync.Mutex
 	max      int               // events that are kept; Keep can set it below most
-	blocks   []*eventBlock     // ring buffer; after Keep, nil where it has no events
+	blocks   []*eventBlock     // ring buffer; may be nil where it has no events
 	spare    *eventBlock       // the block that forget has emptied last, for reuse
 	sources  int               // number of sources in the newest block; the next block will need about as many
 	first    uint64            // number of the oldest event
@@ -244,7 +244,8 @@ func (t *Trace) at(number uint64) (*storedEvent, *eventSource) {
 	return e, &b.sources[e.source]
 }
 
-// forget removes the oldest event. If Keep has shrunk the ring, a block that becomes empty leaves the ring too.
+// forget removes the oldest event. If Keep or long details have shrunk the ring, a block that becomes empty
+// leaves the ring too.
 func (t *Trace) forget() {
 	e, s := t.at(t.first)
 	if s.loop != nil {
@@ -254,7 +255,7 @@ func (t *Trace) forget() {
 	s.detail = ""                                // frees the text now, although the block stays
 	t.from, t.fromWall = e.index+1, e.wallMillis // the events of this entry are no longer complete
 	t.first++
-	if t.max < t.most && t.first%blockEvents == 0 {
+	if t.first%blockEvents == 0 && t.next-t.first+1 < uint64(t.most) {
 		emptied := &t.blocks[(t.first-1)/blockEvents%uint64(len(t.blocks))]
 		t.spare, *emptied = *emptied, nil
 	}

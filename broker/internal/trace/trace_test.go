@@ -2,6 +2,7 @@ package trace
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -93,5 +94,16 @@ func TestTraceFreesTheEventsThatItNoLongerKeeps(t *testing.T) {
 		if r := tr.Find(api.MessageID{Index: oldest}); len(r.Events) != 1 || r.FromIndex != oldest || blocks > keep/blockEvents+2 {
 			t.Fatalf("with %d events: %d blocks, and for %d: %+v", keep, blocks, oldest, r)
 		}
+	}
+}
+
+func TestTraceFreesTheEventsThatLongDetailsPushOut(t *testing.T) {
+	const most = 20 * blockEvents
+	tr, detail := New(most), strings.Repeat("x", 10*textBytes)
+	for range 2 * most {
+		tr.Add(fsm.TraceEvent{Detail: detail})
+	}
+	if blocks := slices.DeleteFunc(tr.blocks, func(b *eventBlock) bool { return b == nil }); len(blocks) > 3 {
+		t.Fatalf("%d blocks for %d events", len(blocks), tr.next-tr.first)
 	}
 }
