@@ -36,6 +36,11 @@ func readLetters(s fsm.View, sh *shard, queue string) (r letterReport) {
 	return r
 }
 
+// forwardsLetters reports whether the queue has a dead-letter target or exchange.
+func (r *letterReport) forwardsLetters() bool {
+	return r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set
+}
+
 // hideRoute returns a text that may end with a noRoute, without the names on which the user has no right.
 func (r rights) hideRoute(text string) string {
 	_, rest, _ := strings.Cut(text, namedAfter[api.ExplainTargetMissing])
@@ -60,7 +65,7 @@ func (r *letterReport) letterRemedies(offer offerFunc, more string) (all []api.R
 	case r.noRoute != "":
 		from = r.letters.Name // letters that have reached a target stay there
 		all = append(all, offer(most+" that wait for a route. Add the missing binding or queue, which this command names.", explain, ""))
-	case r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set: // they may be retries
+	case r.forwardsLetters(): // they may be retries
 		return []api.Remedy{offer(most+" that wait for their target. Free that queue, or "+more+".", explain, "")}
 	default:
 		all = append(all, offer(most+", which its consumers do not get. Handle them, or "+more+".", remedy.Ferry("dlq list", name), ""))

@@ -26,14 +26,19 @@ func (r *heldReport) pacedDetail() string {
 // pacedRemedies returns the ways out for a paced queue. More consumers would only fail more.
 func (r *heldReport) pacedRemedies() []api.Remedy {
 	errors := remedy.Ferry("message browse", r.Name)
-	if messagesIn(&r.letters) > 0 {
+	if messagesIn(&r.letters) > 0 || (r.forwardsLetters() && r.queue.Retrying == 0) {
 		errors = remedy.Ferry("dlq list", r.Name)
 	}
 	all := []api.Remedy{r.offer("Repair its workers first. They then get full speed with no command. This shows the failed messages.", errors, "")}
 	if r.mostlyLetters { // the jobs themselves may be bad
 		held := *r
 		held.pacedMillis = 0
-		all = append(all, held.remedies()...)
+		for _, way := range held.remedies() {
+			if way.Command == all[0].Command {
+				way.Command = ""
+			}
+			all = append(all, way)
+		}
 	}
 	return all
 }

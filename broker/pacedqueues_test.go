@@ -3,24 +3,33 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const failingJobs = 5000 // about half of them fit into the memory as dead letters
 
 // withFailingJobs runs a test with failingJobs in the queue q, whose dead letters may have a target.
-func withFailingJobs(t *testing.T, target string, test func(t *testing.T, s *takeStage)) {
+func withFailingJobs(t *testing.T, target string, test func(t *testing.T, s *takeStage), changes ...func(*Options)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) { o.BacklogLimit = 1 << 20 })}
+		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) {
+			o.BacklogLimit = 1 << 20
+			for _, change := range changes {
+				change(o)
+			}
+		})}
 		s.near, s.far = s.dial(s.a), s.dial(s.b)
 		for name, target := range map[string]string{"q": target, "failed": "", "neighbour": ""} {
 			settings := client.QueueSettings{Retry: client.RetryPolicy{Kind: client.RetryFixed, Base: 5 * time.Minute}}
@@ -120,4 +129,32 @@ func TestARepairedWorkerFillsItsBatchOfAcks(t *testing.T) {
 			batch += len(taken)
 		}
 	})
+}
+
+func TestAFullHeapOfAFollowerSlowsOnlyFailingWorkers(t *testing.T) {
+	for percent, paced := range map[int64]bool{0: false, 5: false, 100: true} {
+		withFailingJobs(t, "", func(t *testing.T, s *takeStage) {
+			share := s.a.o.Budget.NewShare(0, false, budget.Sizes{})
+			share.Join()
+			share.Update(budget.Usage{Messages: 4 << 20, FreeDisk: 1 << 40})
+			share.SetOthersHeap(1)
+			s.failJobs(s.far, percent, client.Permanent(errBadDeploy))
+			time.Sleep(10 * time.Second)
+			require.Equal(t, paced, s.queue().Ready > 0, "with %d %% rejects", percent)
+			_, err := s.near.Publish(t.Context(), "q", client.Message{})
+			require.NoError(t, err)
+		}, func(o *Options) { o.BacklogLimit, o.Budget = 32<<20, budget.New(budget.Options{Memory: 64 << 20}) })
+	}
+}
+
+func TestTheAdviceForAPacedQueueListsItsDeadLettersOnce(t *testing.T) {
+	kept := heldReport{mostlyLetters: true}
+	kept.letters.Ready = 1
+	var forwarded heldReport
+	forwarded.queue.DeadLetterTarget = "failed"
+	for _, r := range []heldReport{kept, forwarded} {
+		r.Name, r.queue.Name, r.pacedMillis = "q", "q", 100
+		advice := fmt.Sprint(r.remedies())
+		assert.Equal(t, 1, strings.Count(advice, "ferry dlq list q"), advice)
+	}
 }

@@ -161,6 +161,7 @@ func (s *Space) watchOthers() {
 			v.wait = diskPollMin // ask again soon: the question tells each follower whether it is spare
 		}
 		s.share.SetOthersRoom(mark, v.leastDisk, v.leastMemory)
+		s.share.SetOthersHeap(v.leastHeap)
 		s.share.SetLowNodes(v.lowNodes(s.share, s.g.opts.Node, s.freeDisk().BeforeAlarm))
 		// SetOthers is what makes the leader refuse publishes. It returns the previous set of reasons.
 		changed := s.share.SetOthers(v.shortage) ^ v.shortage // the bits that differ from the last verdict
@@ -203,6 +204,7 @@ type diskVerdict struct {
 
 	leastDisk   int64        // that a needed follower has free, before the point at which its alarm would end
 	leastMemory *budget.Room // of any replica on a shared node, or nil
+	leastHeap   int64        // of any replica that reports one, or 0
 
 	needed  map[string]bool // the nodes that must not pause
 	paused  map[string]bool // the nodes that take neither entries nor a snapshot
@@ -286,6 +288,9 @@ func (v *diskVerdict) note(node string, r FreeDiskReply) {
 	if r.Memory != nil && (v.leastMemory == nil || r.Memory.Free+r.Memory.Used < v.leastMemory.Free+v.leastMemory.Used) {
 		v.leastMemory = r.Memory
 	}
+	if r.Heap > 0 {
+		v.leastHeap = min(cmp.Or(v.leastHeap, r.Heap), r.Heap)
+	}
 	// Steady is how soon the replica's shortage of memory could begin or end, so ask again by then.
 	if r.Steady > 0 {
 		v.wait = min(v.wait, max(r.Steady, diskPollMin))
@@ -354,7 +359,8 @@ func (s *Space) answer(q freeDiskRequest) FreeDiskReply {
 	free := s.freeDisk().BeforeAlarm
 	s.pause.heard(q)
 	s.pause.update(free)
-	r := FreeDiskReply{BeforeAlarm: free, Shortage: s.share.Own(), Steady: s.share.Steady(), NextIndex: s.g.raft.LastIndex() + 1, Memory: s.share.SharedMemory()}
+	r := FreeDiskReply{BeforeAlarm: free, Shortage: s.share.Own(), Steady: s.share.Steady(), NextIndex: s.g.raft.LastIndex() + 1,
+		Memory: s.share.SharedMemory(), Heap: s.share.HeapCapacity()}
 	if s.pause.on.Load() {
 		// A paused replica counts as full, whatever is free. It wants a snapshot if the leader's bodies would fit,
 		// and leave enough space to resume.
@@ -409,6 +415,7 @@ type FreeDiskReply struct {
 	WantsSnapshot bool   // it is paused, and the leader's messages would fit in the place of its own
 
 	Memory *budget.Room // for messages, if the node has other replicas; nil from an earlier build
+	Heap   int64        // see budget.Share.HeapCapacity; 0 from an earlier build
 }
 
 // serveFreeDisk returns the handler of RequestFreeDisk.

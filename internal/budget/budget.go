@@ -144,6 +144,7 @@ type Share struct {
 
 	written             atomic.Int64 // see Mark
 	fillsHeap           atomic.Int64 // the memory of its messages at which the heap's alarm would begin
+	ownHeap, othersHeap atomic.Int64 // see HeapCapacity
 	ownRoom, othersRoom atomic.Pointer[measured]
 
 	lowNodes atomic.Pointer[[]string] // see LowNodes

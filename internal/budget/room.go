@@ -181,10 +181,12 @@ func (s *Share) heapRoom(messages, ahead int64) int64 {
 	if !s.of.weighsOnHeap(messages) {
 		return plenty
 	}
-	// The heap varies, so its last part counts a third. Producers then stop below the point where its alarm ends.
-	left := s.fillsHeap.Load() - messages - ahead
-	return max(0, left/3, left-s.of.Memory/16)
+	return s.of.usableHeap(s.fillsHeap.Load() - messages - ahead)
 }
+
+// usableHeap returns the room in a heap with so much left before its alarm. The heap varies, so its last part
+// counts a third. Producers then stop below the point where its alarm ends.
+func (b *Budget) usableHeap(left int64) int64 { return max(0, left/3, left-b.Memory/16) }
 
 // BeforeAlarm returns the memory that messages can still take until an alarm begins. A limit of 0 is none. s may be nil.
 func (s *Share) BeforeAlarm(limit, used int64) int64 {

@@ -152,9 +152,11 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	}
 	var messages int64
 	for _, s := range b.all() {
-		own := s.usage.Load().Messages
-		s.fillsHeap.Store(own + limit - limit/4 - live)
-		messages += own
+		u := s.usage.Load()
+		fills := u.Messages + limit - limit/4 - live
+		s.fillsHeap.Store(fills)
+		s.ownHeap.Store(max(1, fills+u.Histories-u.Ahead))
+		messages += u.Messages
 	}
 	if b.Memory > 0 && !b.heapHigh.Load() {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.

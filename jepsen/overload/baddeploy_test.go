@@ -76,8 +76,6 @@ func (d *deploy) rejectThroughAMQP() {
 	_, err = channel.QueueDeclare(jobsQueue, true, false, false, false, nil)
 	require.NoError(d.t, err)
 	d.publish()
-	// Without a prefetch limit, the unacked messages take the last free memory of the worker's node.
-	require.NoError(d.t, channel.Qos(jobsBatch, 0, false))
 	deliveries, err := channel.Consume(jobsQueue, "", false, false, false, false, nil)
 	require.NoError(d.t, err)
 	d.background(func() (err error) {

@@ -64,12 +64,17 @@ func (d *Dispatcher) Rooms() (disk, memory budget.Room) {
 	return r.disk, r.memory
 }
 
+// share returns the replica's share of the budget, or nil.
+func (d *Dispatcher) share() *budget.Share {
+	if d.o.Share == nil {
+		return nil
+	}
+	return d.o.Share()
+}
+
 // rooms returns the room that the accepted commands leave, and whether this node may have to hold a queue.
 func (d *Dispatcher) rooms() (r rooms, tight bool) {
-	var share *budget.Share
-	if d.o.Share != nil {
-		share = d.o.Share()
-	}
+	share := d.share()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	pending := int64(d.queue.messages + d.inFlight.messages)

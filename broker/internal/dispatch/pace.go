@@ -12,7 +12,8 @@ import (
 // A hold stops only publishes, but failures enlarge the messages that are stored already. So the leader paces a
 // queue (fsm/pace.go) while all of this is true:
 //
-//  1. The queue is held for memory, or is paced and nearly held: the measured heap varies.
+//  1. The queue is held for memory, or is paced and nearly held: the measured heap varies. Here the heap of
+//     any replica counts like the leader's.
 //  2. Since then it has grown, and so have its dead letters and histories. Letters that are routed to another queue
 //     count once that is held too, because they then wait at their source.
 //  3. More than one attempt in ten fails.
@@ -155,7 +156,8 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 		return
 	}
 	r, _ := d.rooms()
-	if !nearly(r.memory).Tight() {
+	room, spare := d.share().ForFailures(r.memory, r.spare)
+	if !nearly(room).Tight() {
 		return
 	}
 	all := make([]fsm.Failures, len(queues))
@@ -166,7 +168,7 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 	})
 	for i, id := range queues {
 		f := &all[i]
-		millis := d.pacer.look(id, f, r.memory, r.spare, d.node.o.Now())
+		millis := d.pacer.look(id, f, room, spare, d.node.o.Now())
 		if millis == 0 {
 			continue
 		}
