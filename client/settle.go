@@ -108,7 +108,7 @@ func (o *outbox) withdraw(s *settle) bool {
 	}
 	for i, other := range o.settles.waiting {
 		if other == s {
-			o.settles.waiting = append(o.settles.waiting[:i], o.settles.waiting[i+1:]...)
+			o.settles.waiting = slices.Delete(o.settles.waiting, i, i+1)
 			o.barrier.leave(s.gen)
 			return true
 		}
@@ -140,8 +140,7 @@ func (o *outbox) nextSettles(flush bool) *settleBatch {
 		b.entries = append(b.entries, s)
 		b.list = append(b.list, s.item)
 	}
-	rest := o.settles.waiting[len(b.entries):]
-	o.settles.waiting = append(o.settles.waiting[:0], rest...)
+	o.settles.waiting = slices.Delete(o.settles.waiting, 0, len(b.entries))
 	o.settles.inFlight = append(o.settles.inFlight, b)
 	return b
 }

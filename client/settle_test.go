@@ -221,3 +221,13 @@ func TestAMessageWithADedupIDDoesNotOvertakeAcks(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	})
 }
+
+func TestTheListOfWaitingSettlesKeepsNoSentOneAlive(t *testing.T) {
+	o := outbox{window: &window{}}
+	list := []*settle{{}, {}}
+	o.settles.waiting = list
+	o.nextSettles(true)
+	if list[0] != nil || list[1] != nil {
+		t.Error("the list still refers to sent settles, and so to their deliveries")
+	}
+}
