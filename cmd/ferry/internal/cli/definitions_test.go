@@ -180,6 +180,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	t.Parallel()
 	from, to := newSite(t), newSite(t)
 	useEveryFeature(from)
+	from.want(ExitOK, "queue create quota --dispatch-rate 1000/h")
 	file := from.export()
 	assert.Contains(t, from.want(ExitOK, "export"), "Note: queue plain is paused")
 
