@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,7 +23,7 @@ import (
 const (
 	jobsQueue = "jobs"
 	jobs      = 1_000_000
-	jobsBatch = 1000 // of a publish, and the prefetch of a worker
+	jobsBatch = 1000 // of a publish, and the prefetch of the worker in Go
 	pacedFor  = time.Minute
 )
 
@@ -153,4 +155,9 @@ func badDeploy(s *scene, startWorkers func(*deploy)) {
 	require.NoError(s.t, err)
 	s.await(&d.nDone, jobs)
 	log("redriven")
+	for _, n := range s.cluster.Nodes() { // the status has only the leader's alarms
+		text, err := os.ReadFile(n.Log)
+		require.NoError(s.t, err)
+		require.Empty(s.t, regexp.MustCompile(`.*"memory alarm".*`).FindAllString(string(text), -1))
+	}
 }

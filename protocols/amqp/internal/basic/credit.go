@@ -18,6 +18,10 @@ const (
 	plainCredit = 128
 	idleCredit  = 1024
 	reviewAfter = 5 * time.Second
+	// fullSpeedCredit is enough for any rate. A consumer has shown that it needs more once it has used up its
+	// credit, and has settled nothing for stalledAfter.
+	fullSpeedCredit = 4096
+	stalledAfter    = time.Second
 
 	// The credit of a session grows up to these sums, so that some is left for new consumers.
 	shareWithoutPrefetch = api.MaxSessionCredit / 2
@@ -101,22 +105,23 @@ type credit struct {
 	memory *budget.Account // of the consumer; closed by end
 	least  int             // see kept
 
-	mu       sync.Mutex
-	set      func(allowance) error // nil before start and after end
-	ended    bool
-	window   int // bytes
-	pauses   int // calls of pause without their resume
-	grown    int // messages of reserved for which the account has memory
-	limit    int // the prefetch; 0: none
-	wanted   allowance
-	granted  allowance     // the allowance in the cluster
-	reserved int           // messages from the pool, at least those of wanted and granted
-	held     int           // messages that were received, and whose settles are not answered
-	peak     int           // of held, since the last review
-	written  int           // bytes of the unacked messages that the socket has taken
-	changing chan struct{} // closed when granted has followed wanted; nil if it has
-	refused  bool          // the last change has failed; the review tries again
-	review   *time.Timer   // nil if none is planned
+	mu        sync.Mutex
+	set       func(allowance) error // nil before start and after end
+	ended     bool
+	window    int // bytes
+	pauses    int // calls of pause without their resume
+	grown     int // messages of reserved for which the account has memory
+	limit     int // the prefetch; 0: none
+	wanted    allowance
+	granted   allowance     // the allowance in the cluster
+	reserved  int           // messages from the pool, at least those of wanted and granted
+	held      int           // messages that were received, and whose settles are not answered
+	peak      int           // of held, since the last review
+	settledAt time.Time     // when the last settle was answered
+	written   int           // bytes of the unacked messages that the socket has taken
+	changing  chan struct{} // closed when granted has followed wanted; nil if it has
+	refused   bool          // the last change has failed; the review tries again
+	review    *time.Timer   // nil if none is planned
 }
 
 // newCredit returns the credit of a consumer. Without a limit it begins with start messages.
@@ -222,6 +227,7 @@ func (c *credit) settled() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.held--
+	c.settledAt = time.Now()
 	if c.ended {
 		c.giveBack()
 	}
@@ -278,6 +284,10 @@ func (c *credit) plan() {
 		c.wanted.messages = c.limit
 	case c.held >= have:
 		goal, share, quarters := c.nextStep()
+		// Messages that move take up to twice unackedBytes, which could raise the alarm of a nearly full node.
+		if c.limit == 0 && goal > fullSpeedCredit && time.Since(c.settledAt) < stalledAfter {
+			quarters = quartersUnused
+		}
 		c.grow(c.pool.take(goal-c.reserved, share), quarters)
 		c.wanted.messages = min(goal, c.reserved)
 		starved = c.held >= c.wanted.messages && c.wanted.messages < goal

@@ -163,6 +163,28 @@ func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 	})
 }
 
+func TestAWorkingConsumerLeavesScarceMemoryUntilItStalls(t *testing.T) {
+	for _, c := range []struct {
+		memory                  int64
+		limit, working, stalled int
+	}{
+		{32 << 20, 0, 4096, 4096},
+		{128 << 20, 0, 8192, 16384},
+		{128 << 20, 20000, 20000, 20000},
+		{512 << 20, 0, 32768, 32768},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			pool := &budget.New(budget.Options{Memory: c.memory}).Connections
+			l := startWithMemory(t, &creditPool{}, pool.Open(nil), c.limit)
+			l.received(1)
+			l.settle(1)
+			require.Equal(t, c.working, l.fill(), "%+v", c)
+			time.Sleep(reviewAfter)
+			require.Equal(t, c.stalled, l.now().messages, "%+v", c)
+		})
+	}
+}
+
 func TestALargeStartShrinksToTheSpareMemory(t *testing.T) {
 	memory, pool := &budget.New(budget.Options{Memory: 32 << 20}).Connections, &creditPool{}
 	n := newCredit(pool, memory.Open(nil), maxWindow, 0, burstCredit).first().messages
