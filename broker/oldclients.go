@@ -125,6 +125,10 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 		}
 	}
 	switch {
+	// The client cannot compare or apply a rate with a unit, so it would record one that the queue does not have.
+	// The queue's rate would then count as its own, and follow no policy any more.
+	case gap.has(policy.RateUnitVersion) && changesRateWithUnit(given, kept):
+		return errOldClient("the unit of the dispatch rate in the queue's policy")
 	// wait-for-retry is no key of a policy, so the loop above misses it. An exclusive queue gets it if the policy's
 	// key retry delays failed messages, and a label records that. The change keeps such a key (HasBackoffKey) but
 	// drops the record, so the client has left the setting out.
@@ -149,6 +153,13 @@ func hasKey(t table.Table, key string) bool {
 
 func dropsKey(before, after table.Table, key string) bool {
 	return hasKey(before, key) && !hasKey(after, key)
+}
+
+func changesRateWithUnit(before, after table.Table) bool {
+	was, _ := before.Get(policy.DispatchRate)
+	next, _ := after.Get(policy.DispatchRate)
+	had, has := policy.HasRateUnit(before), policy.HasRateUnit(after)
+	return had != has || (has && !table.Equal(was, next))
 }
 
 // policySettings returns the policy.SettingKeys that a queue has got from its policies.

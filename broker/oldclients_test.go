@@ -99,6 +99,27 @@ func TestAPolicyWithAQuotaIsGuardedAgainstOlderClients(t *testing.T) {
 	})
 }
 
+func TestAnOldClientRewritesNoRecordOfAQuota(t *testing.T) {
+	record := func(rate string) *api.QueueOptions {
+		return &api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: `{"policy_settings":{"dispatch-rate":` + rate + `}}`}}}
+	}
+	for rates, want := range map[[2]string]api.Code{
+		{`"12/m"`, `100`}:    api.CodeInvalid,
+		{`"12/m"`, `"30/m"`}: api.CodeInvalid,
+		{`100`, `"12/m"`}:    api.CodeInvalid,
+		{`"12/m"`, `"12/m"`}: api.CodeOK,
+		{`100`, `5`}:         api.CodeOK,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			old, current := olderAndNew(t, 7, 8)
+			current.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: current.header(), Queue: "q", Options: record(rates[0])})
+			change := api.QueueChange{Options: api.OptionsChange{Set: *record(rates[1])}}
+			require.Equal(t, want, old.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: old.header(), Queue: "q", Change: change}), rates)
+			current.ok(transport.OpQueueChange, transport.QueueChange{OpHeader: current.header(), Queue: "q", Change: change})
+		})
+	}
+}
+
 func TestAnOldClientChangesAPolicyWhoseNewKeyHasNoEffectYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, _ := olderAndNew(t, 5, command.VersionCurrent)
