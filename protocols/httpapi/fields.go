@@ -25,7 +25,7 @@ type field struct {
 	items    fields // of the objects in a list
 
 	check     func(any) error      // a further check of the value, or nil
-	orText    *field               // reads a text that is given in place of the number, or nil
+	orText    *field               // reads a rate that is given as a text, or nil
 	attribute *attribute.Attribute // that it sets in a message, or nil
 }
 

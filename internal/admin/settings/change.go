@@ -178,10 +178,23 @@ func (c Change) Create(ctx context.Context, conn *client.Conn, name string) (fou
 		q.RefuseWhenFull = false
 		found, err = conn.CreateQueueWithOptions(ctx, name, q.QueueSettings, q.QueueOptions)
 	}
+	if found == client.Existed && c.ContradictsQuota(ctx, conn, name) {
+		found = client.ExistedWithOtherSettings
+	}
 	if c.has(Overflow.Flag) && (found == client.Created || found == client.Existed) {
 		notes = c.overflowNotes(&client.QueueInfo{Settings: q.QueueSettings, Rules: q.Rules()})
 	}
 	return found, notes, err
+}
+
+// ContradictsQuota reports whether a rate per second is given for a queue that is known to have a quota. The
+// cluster takes the rounded quota for the same setting, because older clients declare that.
+func (c Change) ContradictsQuota(ctx context.Context, conn *client.Conn, name string) bool {
+	if perSecond, _ := c.Values[DispatchRate].(int); perSecond == 0 || c.KeepsQuota {
+		return false
+	}
+	q, err := conn.Queue(ctx, name)
+	return err == nil && q.Rules.DispatchQuota.IsQuota()
 }
 
 // Subscription adds the given settings to a new subscription.

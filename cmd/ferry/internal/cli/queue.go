@@ -43,7 +43,7 @@ func (a *app) queueCreate() *cobra.Command {
 			return mistakes(err)
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if change.Labels = a.nameLabels; *ifMissing || q.HasOptions() || change.Labels != nil {
+			if change.Labels = a.nameLabels; *ifMissing || q.HasOptions() || change.Labels != nil || change.ContradictsQuota(ctx, conn, args[0]) {
 				return a.createWithOptions(ctx, conn, args[0], change, *ifMissing)
 			}
 			if err := conn.CreateQueue(ctx, args[0], q.QueueSettings); err != nil {

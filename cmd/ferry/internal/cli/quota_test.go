@@ -76,6 +76,31 @@ func TestAProgramThatKnowsNoQuotaCannotEraseIt(t *testing.T) {
 	assert.Equal(t, "12/m", s.rateOf("q"))
 }
 
+func TestCreatingAQueueAgainComparesItsQuota(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	for range 2 {
+		s.want(ExitOK, "queue create q --dispatch-rate 12/m")
+		s.want(ExitOK, "queue create plain --dispatch-rate 1")
+	}
+	assert.Contains(t, ferryContext(t.Context(), s.env, "", "queue", "create", "q", "--dispatch-rate=1").err, "other settings")
+	for rate, want := range map[any]int{"1/s": http.StatusConflict, "12/m": http.StatusOK, 1: http.StatusOK} {
+		status, text := s.answer("PUT", "/v1/queues/q", nil, map[string]any{"dispatch_rate": rate})
+		assert.Equal(t, want, status, text)
+	}
+	assert.NoError(t, s.node.Conn.CreateQueue(t.Context(), "q", client.QueueSettings{DispatchRate: 1}), "an older program")
+}
+
+func TestAWrongRateInHTTPSuggestsAQuota(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	for _, rate := range []any{0.2, nil, true} {
+		status, text := s.answer("PUT", "/v1/queues/q", nil, map[string]any{"dispatch_rate": rate})
+		assert.Equal(t, http.StatusBadRequest, status)
+		assert.Contains(t, text, "12/m")
+	}
+}
+
 func TestAQuotaNeedsVersion8(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long")
