@@ -62,11 +62,7 @@ func (s *Setup) capacity(n *Needs) float64 {
 	if n.Groups > 0 {
 		handlers = min(handlers, n.Groups*max(1, s.Settings.GroupBatch))
 	}
-	c := float64(handlers) / t.service
-	if rate := s.queue(s.Settings).Rate(); rate.Count > 0 {
-		c = min(c, float64(rate.Count)/float64(rate.Seconds))
-	}
-	return c / perMessage
+	return min(float64(handlers)/t.service, s.dispatchRate()) / perMessage
 }
 
 // backlog calculates the backlog as a flow of messages. limit is the largest number of messages

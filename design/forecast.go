@@ -27,6 +27,8 @@ type Forecast struct {
 
 	Traffic    Traffic // between the nodes
 	DiskWrites uint64  // bytes a second for each node, at the highest rate while a backlog grows
+
+	RateLimited bool // Busy and Capacity are those of the dispatch rate, which allows less than the handlers
 }
 
 // Warning is something that the setup does not cope with.
@@ -80,17 +82,10 @@ const (
 // Forecast predicts how the setup copes with its needs.
 func (s *Setup) Forecast() Forecast {
 	n := s.Needs.complete()
-	t := s.station(&n)
 	f := Forecast{Capacity: s.capacity(&n), Backlog: s.backlog(&n, s.limit())}
 	f.Busy = n.Rate / f.Capacity
-	switch {
-	case f.Busy >= 1 || s.groupBusy(&n) >= 1:
-		f.Wait.Grows = true
-	case n.Groups > 0:
-		f.Wait = s.simulated()
-	default:
-		f.Wait = t.waitWith(s.handlers()).rounded()
-	}
+	f.RateLimited = f.Capacity < s.unlimited().capacity(&n)
+	f.Wait = s.wait(&n)
 	messages := float64(s.limit())
 	if messages == 0 {
 		messages = float64(f.Backlog.Most)
@@ -130,8 +125,24 @@ func (s *Setup) limit() uint64 {
 	return limit
 }
 
-// simulated returns the waiting time with message groups, for which there is no formula. The
-// first tenth of the messages comes to an empty queue, and does not count.
+func (s *Setup) wait(n *Needs) Wait {
+	switch {
+	case n.Rate >= s.capacity(n) || s.groupBusy(n) >= 1:
+		return Wait{Grows: true}
+	case n.Groups > 0:
+		return s.simulated()
+	}
+	w := s.station(n).waitWith(s.handlers()).rounded()
+	if s.hasDispatchRate() {
+		// A limit shortens no wait, but the simulation can end before many slow handlers are all busy.
+		limited := s.simulated()
+		w = Wait{Mean: max(w.Mean, limited.Mean), P50: max(w.P50, limited.P50), P99: max(w.P99, limited.P99)}
+	}
+	return w
+}
+
+// simulated returns the waiting time with message groups or a dispatch rate, for which there is no
+// formula. The first tenth of the messages comes to an empty queue, and does not count.
 func (s *Setup) simulated() Wait {
 	messages := s.Load(awayMax, simulated, simulatedSeed)
 	waits := s.Simulate(messages, Steady(usualLatency))
@@ -174,11 +185,19 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	}
 	set := &s.Settings
 	group := s.groupBusy(n)
-	warn(f.Busy >= 1, WarnGrows, "the handlers process %s messages a second, and %s are published: the backlog grows for ever",
-		Number(f.Capacity), Number(n.Rate))
-	warn(f.Busy > busyMax && f.Busy < 1, WarnBusy, "the handlers work %s of the time. Above 80%%, waiting times grow fast", percent(f.Busy))
+	limit, busy := "the handlers process", "the handlers work "+percent(f.Busy)+" of the time"
+	if f.RateLimited {
+		limit, busy = "the dispatch rate allows", "the load takes "+percent(f.Busy)+" of the dispatch rate"
+	}
+	warn(f.Busy >= 1, WarnGrows, "%s %s messages a second, and %s are published: the backlog grows for ever",
+		limit, Number(f.Capacity), Number(n.Rate))
+	warn(f.Busy > busyMax && f.Busy < 1, WarnBusy, "%s. Above 80%%, waiting times grow fast", busy)
 	s.warnGroup(warn, n, group)
-	warn(!f.Wait.Grows && f.Wait.P99 > n.WaitP99, WarnWait, "1%% of the messages wait for more than %s", About(f.Wait.P99))
+	slow, cause := f.Wait.P99 > n.WaitP99, ""
+	if slow && s.hasDispatchRate() && s.unlimited().wait(n).P99 < f.Wait.P99/2 {
+		cause = ", because of the dispatch rate. A higher --dispatch-rate or --dispatch-burst shortens that"
+	}
+	warn(slow, WarnWait, "1%% of the messages wait for more than %s%s", About(f.Wait.P99), cause)
 	warn(!f.Backlog.Grows && f.Backlog.Gone > n.Drain+n.Drain/10+max(0, n.Peak.For-f.Backlog.Outage), WarnDrain,
 		"the backlog is gone %s after an outage, not %s", About(f.Backlog.Gone), durationText(n.Drain))
 	s.warnOutage(warn, n)
@@ -270,7 +289,7 @@ func (s *Setup) warnOutage(warn warnFunc, n *Needs) {
 		remedy = "A circuit breaker would also hold up messages without an outage, because " + percent(n.Failures) + " of the attempts fail"
 	}
 	warn(!set.Breaker, WarnStorm, "while a service is away, the handlers go on calling it, up to %s times a second. %s",
-		Number(float64(s.handlers())/n.Handler.Seconds()), remedy)
+		Number(min(float64(s.handlers())/n.Handler.Seconds(), s.dispatchRate())), remedy)
 	warn(set.Breaker && n.Failures > breakerShare, WarnBreaker, "%s of the attempts fail, so the circuit breaker also holds up messages without an outage", percent(n.Failures))
 }
 

@@ -36,6 +36,9 @@ type Reason struct{ Name, Text string }
 func (s *Setup) ReasonFor(name string) string {
 	for _, r := range slices.Backward(s.Reasons) {
 		if r.Name == name {
+			if name == "handlers" && s.hasDispatchRate() {
+				return "without the dispatch rate, " + r.Text
+			}
 			return r.Text
 		}
 	}

@@ -76,13 +76,13 @@ func Steady(d time.Duration) Latency { return func(time.Duration) time.Duration 
 
 // Simulate returns how long each message waits from its publish to its first attempt, if the
 // processes of the setup consume the queue. It follows the state machine: the oldest ready
-// message goes to the processes in turn, as far as their prefetch allows, and the messages of a
-// group go one after the other. The messages must be sorted by the time of their publish.
+// message goes to the processes in turn, as far as their prefetch and the dispatch rate allow, and the
+// messages of a group go one after the other. The messages must be sorted by the time of their publish.
 func (s *Setup) Simulate(messages []Message, latency Latency) []time.Duration {
 	r := simulation{
 		messages: messages, latency: latency, waits: make([]time.Duration, len(messages)),
 		tried: make([]int, len(messages)), groups: map[int]*simulatedGroup{}, processes: make([]process, s.consumers()),
-		batch: max(1, s.Settings.GroupBatch), skip: s.Settings.GroupFailure == client.GroupSkip,
+		batch: max(1, s.Settings.GroupBatch), skip: s.Settings.GroupFailure == client.GroupSkip, bucket: s.fullBucket(),
 	}
 	for i := range r.processes {
 		r.processes[i] = process{free: s.Concurrency, credit: max(s.Prefetch, s.Concurrency)}
@@ -120,6 +120,8 @@ type simulation struct {
 	skip     bool // a group continues while a message waits for its retry
 
 	now       time.Duration
+	bucket    bucket
+	waking    bool // the event refilled is on its way
 	queue     sequences
 	events    events
 	groups    map[int]*simulatedGroup
@@ -152,6 +154,7 @@ const (
 	retried             // the delay after a failure is over
 	handled             // a handler has returned
 	settled             // the cluster has the ack or nack
+	refilled            // the bucket has a token again
 )
 
 type event struct {
@@ -170,6 +173,8 @@ func (r *simulation) happen(e event) {
 			g.retrying--
 		}
 		r.ready(e.message)
+	case refilled:
+		r.waking = false
 	case published:
 		r.ready(e.message)
 	case handled:
@@ -210,6 +215,13 @@ func (r *simulation) offer(g *simulatedGroup) {
 // deliver gives messages to the processes in turn.
 func (r *simulation) deliver() {
 	for len(r.turns) > 0 && len(r.queue) > 0 {
+		if r.bucket.empty(r.now) {
+			if !r.waking {
+				r.waking = true
+				heap.Push(&r.events, event{at: r.bucket.next, kind: refilled})
+			}
+			return
+		}
 		m := heap.Pop(&r.queue).(int)
 		if g := r.groups[r.messages[m].Group]; g != nil {
 			g.queued = false
@@ -221,6 +233,7 @@ func (r *simulation) deliver() {
 			g.leased++
 			r.offer(g)
 		}
+		r.bucket.take(r.now)
 		at := r.turns[0]
 		r.turns = r.turns[1:]
 		p := &r.processes[at]

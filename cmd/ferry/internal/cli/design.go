@@ -185,7 +185,7 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	}
 	err := fields(a.Out,
 		"Handlers", fmt.Sprintf("%d: %d processes with %d each, and a prefetch of %d", s.Processes*s.Concurrency, s.Processes, s.Concurrency, s.Prefetch),
-		"Busy", fmt.Sprintf("%.0f%% of the time; the handlers can process %s messages a second", 100*f.Busy, design.Number(f.Capacity)),
+		"Busy", busyText(f),
 		"Wait", wait,
 		"Backlog", fmt.Sprintf("%s messages after an outage of %s, %s", design.Number(float64(f.Backlog.Most)), design.About(f.Backlog.Outage), gone),
 		"Each node", fmt.Sprintf("%s of memory, %s of disk", bytesText(f.Memory), bytesText(f.Disk)),
@@ -258,4 +258,12 @@ func choices(s *design.Setup, flags *pflag.FlagSet) []view.Choice {
 func describeTry(r *load.TryResult) *view.Try {
 	return &view.Try{Messages: r.Messages, Left: r.Left,
 		Predicted: view.WaitOf(r.Predicted), Measured: view.WaitOf(r.Measured), Latency: view.WaitOf(r.Latency)}
+}
+
+func busyText(f *design.Forecast) string {
+	of := "the time; the handlers can process"
+	if f.RateLimited {
+		of = "the dispatch rate, which allows"
+	}
+	return fmt.Sprintf("%.0f%% of %s %s messages a second", 100*f.Busy, of, design.Number(f.Capacity))
 }
