@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,7 +23,13 @@ func (a *app) server() *cobra.Command {
 			"running requests and ends with 0. A second SIGTERM or SIGINT ends it at once.\n\n" +
 			"Every flag is also an environment variable and a key of the file that --config\n" +
 			"names. A flag overrides the environment, the environment the file.\n\n" +
-			"FERRY_USER and FERRY_PASSWORD close a new cluster, and give it an administrator.",
+			"FERRY_USER and FERRY_PASSWORD make a new cluster require a login, and give it an\n" +
+			"administrator. To try three nodes on one machine, use ferry dev.",
+		Example: "  # A single node\n" +
+			"  ferry server --bootstrap-expect 1\n" +
+			"  # The first of three nodes; ferry secure init makes its directory\n" +
+			"  ferry server --bootstrap-expect 3 --join 10.0.0.2:7701,10.0.0.3:7701 \\\n" +
+			"    --listen 10.0.0.1:7700 --gossip 10.0.0.1:7701 --secure secure/n1",
 	}
 	c.Flags().SortFlags = false
 	c.SetUsageFunc(serverUsage)
@@ -43,11 +50,15 @@ func (a *app) server() *cobra.Command {
 	return c
 }
 
+// shortDefault matches a default that fits into a line.
+var shortDefault = regexp.MustCompile(`\(default[^)]{1,65}\)`)
+
 // serverUsage prints the flags in their groups. Each text stands below its flag, because the long names leave
 // no room for a second column.
 func serverUsage(c *cobra.Command) error {
 	const width, indent = 80, "      "
-	text, heading := "Usage:\n  "+c.UseLine()+"\n", ""
+	const glue = "~" // stands for a space at which no line ends
+	text, heading := "Examples:\n"+c.Example+"\n\nUsage:\n  "+c.UseLine()+"\n", ""
 	c.Flags().VisitAll(func(f *pflag.Flag) {
 		if group := cmp.Or(config.GroupOf(f), "Other"); group != heading {
 			heading = group
@@ -56,9 +67,10 @@ func serverUsage(c *cobra.Command) error {
 		var one pflag.FlagSet // formats the type and the default
 		one.AddFlag(f)
 		name, usage, _ := strings.Cut(strings.TrimSpace(one.FlagUsages()), "  ")
-		text += "  " + name + "\n"
+		text += "  " + strings.Replace(name, " mark", " size|percent", 1) + "\n"
+		usage = shortDefault.ReplaceAllStringFunc(usage, strings.NewReplacer(" ", glue).Replace)
 		for _, line := range top.Wrap(strings.TrimSpace(usage), width-len(indent)) {
-			text += indent + line + "\n"
+			text += indent + strings.ReplaceAll(line, glue, " ") + "\n"
 		}
 	})
 	_, err := fmt.Fprint(c.OutOrStderr(), text)
