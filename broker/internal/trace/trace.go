@@ -106,23 +106,24 @@ type loopKey struct {
 	source eventSource
 }
 
-// eventSource is the part of an event that repeats. One with a detail or a loop belongs to a single event.
+// eventSource is the part of an event that repeats. One with a loop belongs to a single event.
 type eventSource struct {
 	session                   api.SessionID
 	consumer                  uint32 // 0: none
+	events                    uint16 // that share it, and are not forgotten
 	kind, queue, node, detail string
 	taker                     api.Taker
 	loop                      *loop
 }
 
 func sourceOf(e *fsm.TraceEvent, l *loop) eventSource {
-	return eventSource{e.Session, e.Consumer, e.Kind, e.Queue, e.Node, e.Detail, e.Taker, l}
+	return eventSource{e.Session, e.Consumer, 1, e.Kind, e.Queue, e.Node, e.Detail, e.Taker, l}
 }
 
 // repeating returns the part of s that is equal in repeated events. The session counts only for a consumer,
 // because other clients may come with a new session each time.
 func (s eventSource) repeating() eventSource {
-	s.node, s.loop = "", nil
+	s.node, s.loop, s.events = "", nil, 0
 	if s.consumer == 0 {
 		s.session = api.SessionID{}
 	}
@@ -132,11 +133,11 @@ func (s eventSource) repeating() eventSource {
 // source returns the number of a recent equal source, or adds one.
 func (b *eventBlock) source(e *fsm.TraceEvent, l *loop) uint16 {
 	n := len(b.sources)
-	// A source with a detail or a loop is never shared, because forget clears these with their event.
-	for i := n - 1; i >= max(0, n-recentSources) && e.Detail == "" && l == nil; i-- {
+	for i := n - 1; i >= max(0, n-recentSources) && l == nil; i-- {
 		s := &b.sources[i]
-		if s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue &&
-			s.node == e.Node && s.detail == "" && s.taker == e.Taker && s.loop == nil {
+		if s.detail == e.Detail && s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue &&
+			s.node == e.Node && s.taker == e.Taker && s.loop == nil {
+			s.events++
 			return uint16(i)
 		}
 	}
@@ -252,7 +253,10 @@ func (t *Trace) forget() {
 		delete(t.loops, loopKey{e.id(), s.repeating()})
 	}
 	t.text -= len(s.detail)
-	s.detail = ""                                // frees the text now, although the block stays
+	s.events--
+	if s.events == 0 {
+		s.detail = "" // frees the text now, although the block stays
+	}
 	t.from, t.fromWall = e.index+1, e.wallMillis // the events of this entry are no longer complete
 	t.first++
 	if t.first%blockEvents == 0 && t.next-t.first+1 < uint64(t.most) {

@@ -107,3 +107,19 @@ func TestTraceFreesTheEventsThatLongDetailsPushOut(t *testing.T) {
 		t.Fatalf("%d blocks for %d events", len(blocks), tr.next-tr.first)
 	}
 }
+
+func TestEventsShareAnEqualDetailUntilTheLastIsForgotten(t *testing.T) {
+	tr := New(10)
+	for range 100 {
+		tr.Add(fsm.TraceEvent{Detail: "rejected"})
+	}
+	if _, oldest := tr.at(tr.first); tr.sources != 1 || oldest.detail != "rejected" {
+		t.Fatalf("%d sources, and the oldest event has the detail %q", tr.sources, oldest.detail)
+	}
+	for range 10 {
+		tr.Add(fsm.TraceEvent{})
+	}
+	if kept := tr.blocks[0].sources[0].detail; kept != "" || tr.text != 0 {
+		t.Fatalf("%q is kept, and %d bytes are counted", kept, tr.text)
+	}
+}
