@@ -17,6 +17,7 @@ func TestReadmeFigures(t *testing.T) {
 	assert.Contains(t, table, "| FerryMQ, Go | FerryMQ, AMQP | RabbitMQ | NATS that syncs |")
 	for sentence, row := range map[string]string{
 		`wait for each confirm (\|.*)`:            `64 consumers, one in flight each N\n`,
+		`publish to delivery, in ms (\|.*)`:       `percentile from publish to delivery, in ms N\n`,
 		`3 publishers with 256 in flight (\|.*)`:  `at each node, 256 in flight each N\n`,
 		`a single confirm, in ms (\|.*)`:          `publish at a time, median, in ms N\n`,
 		`send each other (\S+) bytes`:             `\n\| FerryMQ, AMQP \| N \|`,
