@@ -177,7 +177,8 @@ func (s *Setting) Set(q *Queue, v any) {
 		v = slices.Index(s.Words, v.(string))
 	}
 	if s.isRate() {
-		if q.DispatchQuota, _ = v.(api.Rate); s.isQuotaIn(q) {
+		q.DispatchQuota, _ = v.(api.Rate)
+		if s.isQuotaIn(q) {
 			v = q.DispatchQuota.RoundedUp()
 		}
 	}

@@ -58,7 +58,8 @@ type rateValue struct {
 }
 
 func (v *rateValue) Set(text string) error {
-	if v.text = nil; v.Value.Set(text) != nil {
+	v.text = nil
+	if v.Value.Set(text) != nil {
 		v.text = &text
 	}
 	return nil
