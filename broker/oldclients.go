@@ -54,6 +54,8 @@ func (g versionGap) policyKeys(definition table.Table) []string {
 	return keys
 }
 
+const rateUnit = "the unit of the dispatch rate in the queue's policy"
+
 // errOldClient has CodeInvalid, because old clients try again after CodeConflict or CodeUnsupported.
 func errOldClient(what string) error {
 	return transport.Errorf(api.CodeInvalid, "this client does not know %s, which the change could erase: upgrade ferry or the Go client", what)
@@ -62,6 +64,8 @@ func errOldClient(what string) error {
 // checkOldClient returns an error if an allowed command would erase something that its client does not know.
 func (in *intake) checkOldClient(x command.Command) error {
 	switch x := x.(type) {
+	case *command.QueueCreate:
+		return in.checkOldCreation(x)
 	case *command.QueueChange:
 		return in.checkOldChange(x.Queue, &x.Change)
 	case *command.QueueOptions:
@@ -89,6 +93,23 @@ func (in *intake) readGuarded(kind, name string, into any) error {
 		return transport.Errorf(api.CodeBusy, "no replica has answered for %q: try again", name)
 	}
 	return nil
+}
+
+// checkOldCreation refuses a new queue that would be faster than its policy allows, because the client has ignored
+// a rate with a unit.
+func (in *intake) checkOldCreation(x *command.QueueCreate) error {
+	labels := x.Options.Labels
+	if !in.c.gapIn(in.shard).has(policy.RateUnitVersion) || !policy.HasRateUnit(in.policyOf(x.Queue, labels, false).Settings) {
+		return nil
+	}
+	if x.Settings.DispatchRate != 0 && !hasKey(policySettings(policy.LabelMap(labels)), policy.DispatchRate) {
+		return nil // the queue has its own rate
+	}
+	var has transport.LabelList
+	if err := in.readGuarded(transport.QueryLabels, x.Queue, &has); err != nil || has.Queue != nil { // an existing queue stays as it is
+		return err
+	}
+	return errOldClient(rateUnit)
 }
 
 // checkOldChange refuses a change of a queue that would erase something from the machine versions that the
@@ -128,7 +149,7 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	// The client cannot compare or apply a rate with a unit, so it would record one that the queue does not have.
 	// The queue's rate would then count as its own, and follow no policy any more.
 	case gap.has(policy.RateUnitVersion) && changesRateWithUnit(given, kept):
-		return errOldClient("the unit of the dispatch rate in the queue's policy")
+		return errOldClient(rateUnit)
 	// wait-for-retry is no key of a policy, so the loop above misses it. An exclusive queue gets it if the policy's
 	// key retry delays failed messages, and a label records that. The change keeps such a key (HasBackoffKey) but
 	// drops the record, so the client has left the setting out.

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/dlclark/regexp2/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -96,6 +97,31 @@ func TestAPolicyWithAQuotaIsGuardedAgainstOlderClients(t *testing.T) {
 			require.Equal(t, api.CodeOK, current.setPolicy("a", "p", `{"dispatch-rate":`+rate+`}`))
 			require.Equal(t, want, old.setPolicy("a", "p", `{}`), rate)
 		}
+	})
+}
+
+func TestAnOldClientCreatesNoQueueWithoutItsQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer regexp2.StopTimeoutClock() // a match of a policy's pattern starts its goroutine
+		old, current := olderAndNew(t, 7, 8)
+		create := func(c *testClient, queue, label string, rate uint32) api.Code {
+			m := transport.QueueCreate{OpHeader: c.header(), Queue: queue, Settings: api.QueueSettings{DispatchRate: rate}}
+			if label != "" {
+				m.Options = &api.QueueOptions{Labels: []api.Label{{Name: vhost.DeclarationLabel, Value: label}}}
+			}
+			return c.outcome(transport.OpQueueCreate, m)
+		}
+		const declared = `{"durable":true}`
+		require.Equal(t, api.CodeOK, current.setPolicy("/", "p", `{"dispatch-rate":12}`))
+		require.Equal(t, api.CodeOK, create(old, "exists", declared, 0))
+
+		require.Equal(t, api.CodeOK, current.setPolicy("/", "p", `{"dispatch-rate":"12/m"}`))
+		require.Equal(t, api.CodeInvalid, create(old, "unlimited", declared, 0))
+		require.Equal(t, api.CodeInvalid, create(old, "other-policy", `{"policy_settings":{"dispatch-rate":100}}`, 100))
+		require.True(t, create(old, "exists", declared, 0).Accepted())
+		require.Equal(t, api.CodeOK, create(old, "native", "", 0))
+		require.Equal(t, api.CodeOK, create(old, "own-rate", declared, 5))
+		require.Equal(t, api.CodeOK, create(current, "unlimited", declared, 0))
 	})
 }
 
