@@ -114,9 +114,10 @@ func subscribe(t *task) (outcome, error) {
 	s := client.Subscription{Topic: topic.Name, Queue: t.newQueueName(), Required: t.On("required"),
 		Filter: form.Parse(t.Input, "filter", func(text string) (string, error) { return text, client.CheckFilter(text) })}
 	s.Settings.Durability = topic.Durability
-	err = queueform.Settings(t.Input).Subscription(&s)
+	change := queueform.Settings(t.Input)
+	err = change.Subscription(&s)
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
-	return done(words.Quote(s.Queue) + " is subscribed.").at(topicPath(s.Topic)), t.conn.Subscribe(t.ctx, s)
+	return done(words.Quote(s.Queue) + " is subscribed.").at(topicPath(s.Topic)), change.Subscribe(t.ctx, t.conn, s)
 }

@@ -49,16 +49,17 @@ func listTopics(c *call) error {
 
 func subscribe(c *call) (err error) {
 	s := client.Subscription{Topic: c.topic, Queue: c.queue, Filter: c.text(filter), Required: c.is(isRequired)}
-	if err := c.change().Subscription(&s); err != nil {
+	change := c.change()
+	if err := change.Subscription(&s); err != nil {
 		return misfit(err)
 	}
 	// SubscribeIfMissing makes the user the owner also if the settings differ. A request that ends
 	// with a conflict must not do that.
 	found := client.Existed
 	if !c.is(ifMissing) && c.exists(c.queue) {
-		err = c.conn.Subscribe(c.Context(), s)
+		err = change.Subscribe(c.Context(), c.conn, s)
 	} else {
-		found, err = c.conn.SubscribeIfMissing(c.Context(), s)
+		found, err = change.SubscribeIfMissing(c.Context(), c.conn, s)
 	}
 	if err != nil {
 		return err

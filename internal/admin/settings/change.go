@@ -204,6 +204,24 @@ func (c Change) Subscription(s *client.Subscription) error {
 	return err
 }
 
+// Subscribe creates a subscription that Subscription has prepared. One with other settings is a conflict.
+func (c Change) Subscribe(ctx context.Context, conn *client.Conn, s client.Subscription) error {
+	if c.ContradictsQuota(ctx, conn, s.Queue) {
+		return &client.Error{Code: api.CodeConflict, Cause: api.CauseSettings, Op: "subscribe", Resource: s.Queue,
+			Detail: "the queue exists with other settings"}
+	}
+	return conn.Subscribe(ctx, s)
+}
+
+// SubscribeIfMissing is like Subscribe, but accepts a subscription with other settings.
+func (c Change) SubscribeIfMissing(ctx context.Context, conn *client.Conn, s client.Subscription) (client.Creation, error) {
+	found, err := conn.SubscribeIfMissing(ctx, s)
+	if found == client.Existed && c.ContradictsQuota(ctx, conn, s.Queue) {
+		found = client.ExistedWithOtherSettings
+	}
+	return found, err
+}
+
 // Topic returns the settings of a new topic.
 func (c Change) Topic() (client.TopicSettings, error) {
 	q, err := c.Queue()

@@ -91,6 +91,22 @@ func TestCreatingAQueueAgainComparesItsQuota(t *testing.T) {
 	assert.NoError(t, s.node.Conn.CreateQueue(t.Context(), "q", client.QueueSettings{DispatchRate: 1}), "an older program")
 }
 
+func TestSubscribingAgainComparesTheQuota(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	s.want(ExitOK, "topic create events")
+	for range 2 {
+		s.want(ExitOK, "topic subscribe events q --dispatch-rate 12/m")
+		s.want(ExitOK, "topic subscribe events plain --dispatch-rate 1")
+	}
+	assert.Contains(t, ferryContext(t.Context(), s.env, "", "topic", "subscribe", "events", "q", "--dispatch-rate=1").err, "other settings")
+	assert.Contains(t, s.want(ExitOK, "topic subscribe events q --dispatch-rate 1 --if-missing"), "other settings")
+	for rate, want := range map[any]int{"1/s": http.StatusConflict, "12/m": http.StatusOK, 1: http.StatusOK} {
+		status, text := s.answer("PUT", "/v1/topics/events/subscriptions/q", nil, map[string]any{"dispatch_rate": rate})
+		assert.Equal(t, want, status, text)
+	}
+}
+
 func TestAWrongRateInHTTPSuggestsAQuota(t *testing.T) {
 	t.Parallel()
 	s := newSurfaces(t)

@@ -200,12 +200,12 @@ func (a *app) topicSubscribe() *cobra.Command {
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			if !*ifMissing {
-				if err := conn.Subscribe(ctx, s); err != nil {
+				if err := change.Subscribe(ctx, conn, s); err != nil {
 					return subscribeHelp(ctx, conn, s, err)
 				}
 				return a.done("subscription", s.Queue, "created")
 			}
-			found, err := conn.SubscribeIfMissing(ctx, s)
+			found, err := change.SubscribeIfMissing(ctx, conn, s)
 			if err != nil {
 				return subscribeHelp(ctx, conn, s, err)
 			}
