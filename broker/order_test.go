@@ -51,15 +51,16 @@ func newStage(t *testing.T, v command.Version, change ...func(*Options)) *stage 
 	var commits sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(func() { cancel(); commits.Wait() })
+	s.g.hold()
 	commits.Go(func() {
+		defer s.g.release(nil)
 		for ctx.Err() == nil {
-			s.g.hold()
 			time.Sleep(commitTime)
+			var err error
 			if s.loses.Swap(false) {
-				s.g.release(transport.Errorf(api.CodeUnknownOutcome, "planned"))
-			} else {
-				s.g.release(nil)
+				err = transport.Errorf(api.CodeUnknownOutcome, "planned")
 			}
+			s.g.finishHeld(err, true) // in a gap, any number of entries could commit while the clock stands still
 		}
 	})
 	return s
