@@ -154,11 +154,11 @@ test-overload: build ## nine overloads through the protocols, on nodes with 256 
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
 	scripts/test-oslo.sh
 
-test-frameworks: $(OLD) ## seven frameworks through restarts, a killed leader, an upgrade and a held queue (installed from Debian if missing); CELLS=upgrade/bunny
-	$(OLD_ENV) scripts/test-frameworks.sh '$(CELLS)'
+test-frameworks: $(OLD) ## job frameworks through restarts, a killed leader, an upgrade and a held queue (root; in Debian 13); CELLS=upgrade/bunny
+	$(OLD_ENV) scripts/debian13.sh scripts/test-frameworks.sh '$(CELLS)'
 
-test-rabbitmq: ## compare SEEDS random AMQP programs with Debian's rabbitmq-server, and through changes of the leader
-	scripts/test-rabbitmq.sh $(SEED) $(SEEDS)
+test-rabbitmq: ## compare SEEDS random AMQP programs with RabbitMQ 4, and through changes of the leader (root; in Debian 13)
+	scripts/debian13.sh scripts/test-rabbitmq.sh $(SEED) $(SEEDS)
 
 test-programs: SEEDS = 200
 test-programs: build $(OLD) ## compare SEEDS random AMQP programs on this build and the last release (1 min)
@@ -229,7 +229,7 @@ gap-secure: build ## the same gap while 2,000 clients reconnect, with and withou
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
 	bin/ferry bench suite $(if $(BENCH_OUT),--out '$(BENCH_OUT)')
 
-bench-peers: ## measure FerryMQ beside NATS JetStream and RabbitMQ on this machine (1 h; see scripts/peers/run)
+bench-peers: ## measure FerryMQ beside NATS JetStream and RabbitMQ 4 on this machine (1 h; see scripts/peers/run)
 	scripts/peers/run
 
 bench-scale: build ## measure 3, 6 and 9 nodes with a tenth of a core each (4 min, as root); SCALE='--duration 10s --idle 0'

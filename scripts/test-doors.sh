@@ -59,7 +59,8 @@ node_lint() {
 module() (cd "$1" && "$2" ./...)
 
 require_c
-part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/container/test.sh scripts/test-doors.sh scripts/test-frameworks.sh scripts/test-oslo.sh
+part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/container/test.sh scripts/test-doors.sh scripts/test-frameworks.sh scripts/test-oslo.sh \
+	scripts/debian13.sh scripts/test-rabbitmq.sh
 part python python_lint
 part node node_lint
 part build build

@@ -1,14 +1,14 @@
 #!/bin/sh
 # Compares random AMQP programs on a calm cluster with one whose leader changes, and with RabbitMQ on loopback.
-# Usage: scripts/test-rabbitmq.sh FIRST_SEED PROGRAMS
+# Usage: scripts/debian13.sh scripts/test-rabbitmq.sh FIRST_SEED PROGRAMS
 set -u
 cd "$(dirname "$0")/.." || exit 1
 
 target=test-rabbitmq first=$1 programs=$2
+. scripts/need.sh
 . scripts/parts.sh
 
-# The script does not install it, because the package starts a broker on all addresses.
-require "Debian's package rabbitmq-server" test -x /usr/lib/rabbitmq/bin/rabbitmq-server
+need rabbitmq-server test -x /usr/lib/rabbitmq/bin/rabbitmq-server
 
 export BENCH_DIR="$dir" NODES=1
 trap 'scripts/peers/cluster.sh stop rabbit; rm -rf "$dir"' EXIT
