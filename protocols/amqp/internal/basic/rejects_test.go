@@ -27,6 +27,14 @@ func (p *program) requeue(first, last uint64) {
 	}
 }
 
+// nack requeues the messages with the tags from first to last, each with its own basic.nack.
+func (p *program) nack(first, last uint64) {
+	p.t.Helper()
+	for tag := first; tag <= last; tag++ {
+		p.must(p.Nack(tag, false, true))
+	}
+}
+
 // expectLeft checks which messages have not failed, after all that the channel has sent.
 func (p *program) expectLeft(letters string, failed int) {
 	p.t.Helper()
@@ -66,6 +74,27 @@ func TestTheRejectsOfAConsumerThatStopsCountOneFailure(t *testing.T) {
 			p.must(p.Cancel("c", false))
 			p.requeue(1, 4)
 			p.expectLeft("bcd", 1)
+		},
+		"nacks after the cancel": func(_ *testing.T, p *program) {
+			p.prefetch("abcde")
+			p.must(p.Ack(1, false))
+			p.must(p.Cancel("c", false))
+			p.nack(2, 5)
+			p.expectLeft("cde", 1)
+		},
+		"one nack for all after the cancel": func(_ *testing.T, p *program) {
+			p.prefetch("abcde")
+			p.must(p.Ack(1, false))
+			p.must(p.Cancel("c", false))
+			p.must(p.Nack(5, true, true))
+			p.expectLeft("cde", 1)
+		},
+		"but all nacks count before a finished job": func(_ *testing.T, p *program) {
+			p.prefetch("abcd")
+			p.must(p.Ack(4, false))
+			p.must(p.Cancel("c", false))
+			p.nack(1, 3)
+			p.expectLeft("", 3)
 		},
 		"thousands on a slow link": func(t *testing.T, p *program) {
 			needsRealTime(t)
@@ -149,4 +178,32 @@ func TestTheRejectsOfAConsumerThatStopsCountOneFailure(t *testing.T) {
 			test(t, p)
 		})
 	}
+}
+
+func TestAWorkerThatCancelsBeforeItsBatchGetsPastItsPoison(t *testing.T) {
+	t.Parallel()
+	p := connect(t, amqptest.Start(t), "q", amqp.Config{})
+	p.declare(p.queue, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 3})
+	p.send("axaxxxx" + strings.Repeat("a", 60))
+	done := 0
+	for range 10 {
+		p.must(p.Qos(5, 0, false))
+		deliveries := p.consume(p.queue, "c", false)
+		var batch []amqp.Delivery
+		for range 5 {
+			batch = append(batch, amqptest.Receive(t, deliveries))
+		}
+		p.must(p.Cancel("c", false))
+		for _, d := range batch {
+			if d.Body[0] == 'x' {
+				p.must(d.Nack(false, true))
+			} else {
+				p.must(d.Ack(false))
+				done++
+			}
+		}
+		p.reopen()
+	}
+	require.Equal(t, 30, done, "each poison message takes 4 of the 50 deliveries")
+	require.EqualValues(t, 5, p.info().Dead)
 }
