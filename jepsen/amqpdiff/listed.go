@@ -26,16 +26,6 @@ func Listed() []string {
 	}
 }
 
-// Changes since the last release, in the words of docs/operations/upgrade.md.
-const (
-	celeryHeaders    = "Only a message with the headers `lang`, `task` and `id`"
-	closeInClassic   = "no longer becomes a dead letter** in a classic queue"
-	closeOfChannel   = "An orderly close affects only the oldest message of a channel"
-	countOfOwn       = "the message count now includes the connection's own publishes"
-	declarationWaits = "A repeated AMQP declaration [waits for the cluster]"
-)
-
-// Changed returns the changes that a comparison with the last release avoids. A test finds each in the upgrade notes.
-func Changed() []string {
-	return []string{celeryHeaders, closeInClassic, closeOfChannel, countOfOwn, declarationWaits}
-}
+// Changed returns the changes that a comparison with the last release avoids, in the words of
+// docs/operations/upgrade.md. A test finds each there.
+func Changed() []string { return nil }

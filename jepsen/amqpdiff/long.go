@@ -47,7 +47,7 @@ func (g *generator) loop(client int) {
 	q := pick(g, g.queues...)
 	publish := g.publish(q.Queue)
 	publish.Count = pick(g, 1, 1, 2)
-	others := Program{g.redeclare(q, publish), {Op: "passive", Queue: q.Queue}, g.work(q.Queue)}
+	others := Program{redeclaration(q, publish), {Op: "passive", Queue: q.Queue}, g.work(q.Queue)}
 	if g.has("tx") {
 		others = append(others, Step{Op: "commit"})
 	}
@@ -71,16 +71,13 @@ func (g *generator) producer() {
 	if g.chance(40) { // most libraries have no confirms by default
 		g.setUp(service)
 	}
-	g.repeat(service, repetitions, g.redeclare(q, publish), publish)
-	g.add(Step{Client: service, Op: "commit"}, g.leave(service, "disconnect"))
+	g.repeat(service, repetitions, redeclaration(q, publish), publish)
+	g.add(Step{Client: service, Op: "commit"}, Step{Client: service, Op: "disconnect"})
 }
 
-// redeclare returns the declaration for a loop with a publish. Its count is ignored where timing may decide it.
-func (g *generator) redeclare(q, publish Step) Step {
-	exact := g.may(declarationWaits)
-	if publish.Count == 1 {
-		exact = exact && g.may(countOfOwn) && publish.Exchange == "" && q.Table["x-max-length"] == nil && q.Table[unique] == nil
-	}
+// redeclaration returns the declaration for a loop with a publish. Its count is ignored where timing may decide it.
+func redeclaration(q, publish Step) Step {
+	exact := publish.Count != 1 || (publish.Exchange == "" && q.Table["x-max-length"] == nil && q.Table[unique] == nil)
 	q.Op, q.Uncounted = "declare", !exact
 	return q
 }
@@ -104,9 +101,7 @@ func (g *generator) jobs(q Step, count int) Step {
 	s := Step{Client: service, Op: "publish", Key: q.Queue, Label: g.label(), Count: count}
 	if g.uses("tasks") {
 		s.Table = amqp.Table{"lang": "py", "task": "send", "id": "1", "retries": g.IntN(2), "x-deduplication-header": "same"}
-		if missing := pick(g, "", "lang", "id"); (missing == "lang" && q.Table[unique] == nil) || g.may(celeryHeaders) {
-			delete(s.Table, missing)
-		}
+		delete(s.Table, pick(g, "", "lang", "id"))
 	}
 	return s
 }
@@ -118,30 +113,24 @@ func (g *generator) steadyWorker() {
 	work.Label, work.Requeue = g.label(), false // a requeued job would race with the next one
 	g.add(Step{Client: service, Op: "qos", Count: g.IntN(3)}, Step{Client: service, Op: "consume", Queue: q.Queue, Label: work.Label})
 	g.repeat(service, repetitions, g.jobs(q, 1), work)
-	g.add(g.leave(service, "disconnect"))
+	g.add(Step{Client: service, Op: "disconnect"})
 }
 
 // restartedWorker adds a worker of one or two queues that leaves with unacked messages, and returns.
 func (g *generator) restartedWorker() {
-	how, finishes, restarts := pick(g, "close", "disconnect", "disconnect", "crash"), g.chance(40), failureLimit+2
+	how, finishes := pick(g, "close", "disconnect", "disconnect", "crash"), g.chance(40)
 	life := Program{{Op: "qos", Count: g.IntN(4)}}
 	for range pick(g, 1, 1, 2) {
 		q := g.jobQueue(QuickRetries)
-		jobs := g.jobs(q, pick(g, 1, 3, 20))
-		g.add(jobs)
+		g.add(g.jobs(q, pick(g, 1, 3, 20)))
 		read := Step{Op: pick(g, "consume", "consume", "consume", "get"), Queue: q.Queue, Label: g.label()}
 		life = append(life, read, Step{Op: "pause"})
-		abandons := how != "crash" && !finishes && read.Op == "consume" && jobs.Table["lang"] == nil
-		classic := q.Table == nil || q.Table[unique] != nil
-		if abandons && classic && strings.HasSuffix(q.Queue, QuickRetries) && !g.may(closeInClassic) {
-			restarts = failureLimit - 1
-		}
 	}
 	if finishes {
 		life = append(life, Step{Op: pick(g, "ack", "ack", "reject"), Pick: g.IntN(2)}, Step{Op: "pause"})
 	}
-	g.repeat(service, restarts, append(life, g.leave(service, how), Step{Op: "pause"})...)
-	g.add(g.leave(service, "disconnect"))
+	g.repeat(service, failureLimit+2, append(life, Step{Client: service, Op: how}, Step{Op: "pause"})...)
+	g.add(Step{Client: service, Op: "disconnect"})
 }
 
 // repeat runs the body of a step without a pause, until one of its steps fails.
@@ -203,15 +192,15 @@ func (r *run) work(c *client, s Step) error {
 	return r.settle(c, s)
 }
 
-// mustCrash reports whether an orderly close would count a failure that cannot be compared: see Step.OneSource. Also,
+// mustCrash reports whether an orderly close would count a failure that cannot be compared:
 // chance decides which message is the oldest if two consumers have got theirs in the same step.
-func (r *run) mustCrash(c *client, s Step) bool {
+func (r *run) mustCrash(c *client) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	held := slices.Concat(c.unacked, c.uncommitted)
 	return r.Inspect != nil && slices.ContainsFunc(held, func(a message) bool {
 		tied := slices.ContainsFunc(held, func(b message) bool { return b.at == a.at && b.consumer != a.consumer })
-		return a.consumer != "" && r.showsFailures(a.queue) && (tied || (s.OneSource && len(c.sources) > 1))
+		return a.consumer != "" && r.showsFailures(a.queue) && tied
 	})
 }
 
