@@ -10,7 +10,7 @@ RELEASED  := $(lastword $(RELEASES))
 PROGRAMS  := $(RELEASES:%=build/released-%)
 OLD       := $(lastword $(PROGRAMS))
 FIRST     := $(firstword $(PROGRAMS))
-OLD_ENV   := FERRY_RELEASED='$(abspath $(OLD))' FERRY_RELEASES='$(subst $() ,:,$(abspath $(PROGRAMS)))'
+OLD_ENV   := FERRY_RELEASED='$(abspath $(OLD))' FERRY_RELEASES='$(CURDIR)/$(subst $() ,:$(CURDIR)/,$(PROGRAMS))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
 BENCH_OUT ?=
@@ -170,8 +170,8 @@ test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, 
 	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$'
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
 	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
-	for old in $(abspath $(filter-out $(FIRST) $(OLD),$(PROGRAMS))); do \
-		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED="$$old" go test -tags access -count=1 -v -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
+	for old in $(filter-out $(FIRST) $(OLD),$(PROGRAMS)); do \
+		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(CURDIR)'/$$old go test -tags access -count=1 -v -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
 	done
 
 build/released-%: # the program of a release
