@@ -64,6 +64,31 @@ func TestRabbitMQExportNamesTheProtectionThatIsLeftOut(t *testing.T) {
 	}
 }
 
+func TestRabbitMQExportNamesEachLimitOfBytes(t *testing.T) {
+	const limit = `"pattern":"","definition":{"max-length-bytes":9}`
+	d := readExport(t, `{"vhosts":[],"policies":[{"vhost":"empty","name":"p",`+limit+`}],
+		"parameters":[{"name":"o","component":"operator_policy","value":{`+limit+`}}],
+		"queues":[{"name":"bytes","arguments":{"x-max-length-bytes":9}},{"name":"length","arguments":{"x-max-length":9}}]}`)
+	require.Len(t, d.Notes, 2)
+	assert.Regexp(t, `: max-length-bytes also counts headers.*: policy "p" in vhost "empty", operator policy "o"$`, d.Notes[0])
+	assert.Regexp(t, `: x-max-length-bytes also counts headers.*: queue "bytes"$`, d.Notes[1])
+	assert.Empty(t, d.LeftOut, "a strict import goes on")
+}
+
+func TestRabbitMQExportKeepsOrNamesTheDescriptionAndTags(t *testing.T) {
+	const both = `"description":"the shop","tags":["eu","live"]`
+	for _, keys := range []string{`"metadata":{` + both + `}`, `"description":"the shop","metadata":{` + both + `}`} {
+		d := readExport(t, `{"rabbit_version":"4.0.5","vhosts":[{"name":"shop",`+keys+`}]}`)
+		assert.Equal(t, []definitions.Vhost{{Vhost: access.Vhost{Name: "shop", Description: "the shop", Tags: "eu,live"}}}, d.Vhosts)
+		assert.Empty(t, d.Notes)
+
+		d = readExport(t, `{"original_vhost_name":"shop",`+keys+`}`)
+		assert.Regexp(t, `^r.json:1: left out .*: "description" of vhost "shop", "tags" of vhost "shop"$`, strings.Join(d.Notes, "\n"))
+		assert.Empty(t, d.LeftOut, "a strict import goes on")
+	}
+	assert.Empty(t, readExport(t, `{"original_vhost_name":"/","description":"","metadata":{"description":"Default virtual host","tags":[]}}`).Notes)
+}
+
 func TestRabbitMQExportAsWindowsSavesIt(t *testing.T) {
 	text := strings.ReplaceAll(string(debianExport(t)), "\n", "\r\n")
 	want := readExport(t, text)

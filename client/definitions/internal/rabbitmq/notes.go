@@ -19,6 +19,9 @@ const (
 	noEffect      = "it has no effect in FerryMQ"
 )
 
+// countsHeaders follows the name of a limit of bytes. RabbitMQ counts only bodies.
+const countsHeaders = " also counts headers and properties, so raise it, or messages are dropped or refused earlier than in RabbitMQ"
+
 // notes collects the warnings about a file: what is left out, or works differently than in RabbitMQ. A
 // large export may give the same warning for thousands of queues. So notes with the same text become one,
 // which lists their subjects, as in `left out (it is temporary, and its program declares it): queue "a",

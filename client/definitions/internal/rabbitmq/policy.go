@@ -108,6 +108,8 @@ func (r *reader) readKeys(line int, subject string, given table.Table) (kept tab
 		case key == policy.Overflow && text == "reject-publish-dlx":
 			r.note(line, "reject-publish-dlx becomes reject-publish, so refused messages are not dead-lettered", subject)
 			v = table.Text("reject-publish") // the default would drop confirmed messages
+		case key == policy.MaxBytes:
+			r.note(line, key+countsHeaders, subject)
 		case strings.HasPrefix(key, "ha-"): // RabbitMQ's keys for mirrored queues
 			r.leaveOut(line, "every queue is replicated", quote(key)+" of "+subject)
 		case !policy.HasEffect(key):

@@ -130,6 +130,28 @@ type defaults struct {
 	Protected   any    `json:"protected_from_deletion"`
 }
 
+func (d defaults) description() string {
+	if text, _ := d.Description.(string); text != "Default virtual host" { // every RabbitMQ says that of /
+		return text
+	}
+	return ""
+}
+
+func (d defaults) tags() string {
+	return strings.Trim(strings.Join(tagsOf(fields{"tags": d.Tags}), ","), ",")
+}
+
+// noteDescription warns of the description and the tags in the metadata of an export of one virtual host.
+func (r *reader) noteDescription(line int, metadata defaults) {
+	const why = "only the export of a whole broker sets it"
+	if metadata.description() != "" {
+		r.leaveOut(line, why, `"description" of vhost `+quote(r.onlyVhost))
+	}
+	if metadata.tags() != "" {
+		r.leaveOut(line, why, `"tags" of vhost `+quote(r.onlyVhost))
+	}
+}
+
 // noteProtection warns if RabbitMQ protects a virtual host from deletion.
 func (r *reader) noteProtection(line int, name string, places ...defaults) {
 	if slices.ContainsFunc(places, func(d defaults) bool { return d.Protected == true }) {
@@ -144,10 +166,7 @@ func (r *reader) describeVhost(name string, d defaults) {
 		return
 	}
 	v := *listed
-	if text, _ := d.Description.(string); text != "" && text != "Default virtual host" { // every RabbitMQ says that of /
-		v.Description = text
-	}
-	v.Tags = cmp.Or(strings.Trim(strings.Join(tagsOf(fields{"tags": d.Tags}), ","), ","), v.Tags)
+	v.Description, v.Tags = cmp.Or(d.description(), v.Description), cmp.Or(d.tags(), v.Tags)
 	r.Extras.SetVhost(v)
 }
 
@@ -182,6 +201,7 @@ func (r *reader) readVhosts() {
 	r.onlyVhost = cmp.Or(r.onlyVhost, string(vhost.Default))
 	metadata := value[object[defaults]](r, "metadata").value
 	r.noteProtection(r.sections["metadata"].line, r.onlyVhost, metadata)
+	r.noteDescription(r.sections["metadata"].line, metadata)
 	if t := cmp.Or(metadata.QueueType, value[string](r, "default_queue_type")); t != "" {
 		r.defaultTypes[r.onlyVhost] = t
 	}

@@ -163,6 +163,10 @@ func (r *reader) readQueue(line int, e entry) {
 		r.leaveOut(line, "it is temporary, and its program declares it", subject)
 		return
 	}
+	limit := policy.Argument(policy.MaxBytes)
+	if _, given := e.Arguments.value.Get(limit); given {
+		r.note(line, limit+countsHeaders, subject)
+	}
 	// accept notes the arguments that have no effect. LaterArguments have one in this queue, though not in every
 	// queue, so they are removed first and get no note.
 	e.Arguments.value = e.Arguments.value.Without(d.LaterArguments()...)
