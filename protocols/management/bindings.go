@@ -13,7 +13,6 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/api"
-	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // ends returns the source and the destination that the path names.
@@ -178,8 +177,8 @@ func (l bindingList) remember(native string, labels map[string]string) (string, 
 
 func bind(c *call) error {
 	var body struct {
-		Key       string      `json:"routing_key"`
-		Arguments table.Table `json:"arguments"`
+		Key       string    `json:"routing_key"`
+		Arguments arguments `json:"arguments"`
 	}
 	if err := c.readBody(&body); err != nil {
 		return err
@@ -188,7 +187,7 @@ func bind(c *call) error {
 		return door.Invalid("operation not permitted on the default exchange")
 	}
 	f := c.ends()
-	b := client.Binding{Source: f.Source, Destination: f.Destination, ToExchange: f.ToExchange, Key: body.Key, Arguments: body.Arguments}
+	b := client.Binding{Source: f.Source, Destination: f.Destination, ToExchange: f.ToExchange, Key: body.Key, Arguments: body.Arguments.Table}
 	if err := c.conn.Bind(c.Context(), b); err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func putExchange(c *call) error {
 		return err
 	}
 	return c.done(d.Exchange(c.Context(), c.exchange(), declaration.Exchange{Type: b.Type, Durable: bool(b.Durable),
-		AutoDelete: bool(b.AutoDelete), Internal: bool(b.Internal), Arguments: b.Arguments}))
+		AutoDelete: bool(b.AutoDelete), Internal: bool(b.Internal), Arguments: b.Arguments.Table}))
 }
 
 func deleteExchange(c *call) error {

@@ -17,6 +17,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -26,6 +27,7 @@ import (
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // maxBodyBytes is within the memory that the port counts for each socket.
@@ -162,7 +164,7 @@ func (c *call) readBody(into any) error {
 }
 
 func decodeBody(data []byte, into any) error {
-	err := json.Unmarshal(data, into)
+	err := json.Unmarshal(asObject(data), into)
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return door.Invalid("%s cannot be a JSON %.40s", strings.TrimSuffix("body."+e.Field, "."), e.Value)
 	} else if err != nil {
@@ -170,6 +172,21 @@ func decodeBody(data []byte, into any) error {
 	}
 	return nil
 }
+
+var emptyList = regexp.MustCompile(`^\s*\[\s*]\s*$`)
+
+// asObject returns {} for [], which is how PHP writes an empty object. It returns other JSON unchanged.
+func asObject(data []byte) []byte {
+	if emptyList.Match(data) {
+		return []byte("{}")
+	}
+	return data
+}
+
+// arguments is a table that may be [] if it is empty.
+type arguments struct{ table.Table }
+
+func (a *arguments) UnmarshalJSON(data []byte) error { return a.Table.UnmarshalJSON(asObject(data)) }
 
 // flag is a boolean that may be in quotes, as rabbitmqadmin sends it.
 type flag bool

@@ -61,7 +61,7 @@ func propertiesOf(p *table.Properties) []property {
 // encodeProperties turns JSON into AMQP's properties. Like RabbitMQ, it ignores unknown ones, and accepts []
 // for none.
 func encodeProperties(data json.RawMessage) ([]byte, error) {
-	isNone := func(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" || string(v) == "[]" }
+	isNone := func(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" || emptyList.Match(v) }
 	var given map[string]json.RawMessage
 	if len(data) > maxPropertyBytes || (!isNone(data) && json.Unmarshal(data, &given) != nil) {
 		return nil, door.Invalid("properties must be a JSON object of at most %d bytes", maxPropertyBytes)

@@ -67,7 +67,7 @@ func (k policyKind) put(c *call) error {
 		return err
 	}
 	p := access.Policy{Vhost: string(c.vhost), Name: c.path["name"],
-		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: b.Definition}
+		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: asObject(b.Definition)}
 	if declaration.CheckPolicy(p) == nil {
 		c.warnOfLosses(p, func(x *access.Extras) { x.SetPolicy(p) })
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -338,4 +339,34 @@ func TestLargeRequestsTakeNoMemoryBeforeTheirTurn(t *testing.T) {
 	for _, path := range []string{"/api/overview", "/api/queues", "/api/bindings"} {
 		require.ErrorContains(t, management.RunWithoutLimiter(t, n.Conn, path), "too many requests for this path")
 	}
+}
+
+func TestAnEmptyListOfPHPCountsAsAnEmptyObject(t *testing.T) {
+	c, _ := start(t)
+	const publish = `POST exchanges/shop/amq.default/publish {"routing_key": "q", "payload": "", `
+	for _, request := range []string{
+		`PUT vhosts/php %s`,
+		`PUT queues/shop/plain %s`,
+		`PUT queues/shop/q {"arguments": %s}`,
+		`PUT exchanges/shop/plain %s`,
+		`PUT exchanges/shop/x {"arguments": %s}`,
+		`POST bindings/shop/e/x/q/plain %s`,
+		`POST bindings/shop/e/x/q/q {"arguments": %s}`,
+		`POST bindings/shop/e/x/e/plain {"arguments": %s}`,
+		`PUT policies/shop/p {"pattern": "", "definition": %s}`,
+		`PUT operator-policies/shop/p {"pattern": "", "definition": %s}`,
+		publish + `"properties": %s}`,
+		publish + `"properties": {"headers": %s}}`,
+	} {
+		for _, empty := range []string{"{}", "[]", " [\n ] "} {
+			a := c.send(fmt.Sprintf(request, empty))
+			assert.Less(t, a.StatusCode, 300, "%s with %q: %s", request, empty, a.text)
+		}
+		c.want(400, fmt.Sprintf(request, "[[]]"))
+	}
+	c.get("bindings/shop/e/x/q/q").has(`{"#": 1, "0.arguments": {}}`)
+	c.get("policies/shop/p").has(`{"definition": {}}`)
+
+	c.want(201, `POST bindings/shop/e/plain/q/q {"arguments": {"list": []}}`)
+	c.get("bindings/shop/e/plain/q/q").has(`{"0.arguments.list": []}`)
 }
