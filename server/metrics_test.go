@@ -45,7 +45,7 @@ func TestNodeHasEveryMetricOfTheManual(t *testing.T) {
 	}, time.Minute, 20*time.Millisecond)
 }
 
-// forwardAndDropAMessage creates queues that have the metrics of limits, breakers, dead letters and drops.
+// forwardAndDropAMessage creates queues that have the metrics of limits, breakers, dead letters, drops and delays.
 func forwardAndDropAMessage(t *testing.T, c *config.Config) {
 	conn, err := client.Dial(t.Context(), "ferry://"+c.Listen)
 	require.NoError(t, err)
@@ -60,6 +60,9 @@ func forwardAndDropAMessage(t *testing.T, c *config.Config) {
 			require.NoError(t, err)
 		}
 	}
+	_, err = conn.CreateQueueWithOptions(t.Context(), "delay", client.QueueSettings{TTL: time.Minute, ExpiredDead: true},
+		client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{Exchange: "amq.direct"}})
+	require.NoError(t, err)
 }
 
 // describedMetrics returns the names of a node's metrics, including those without a value yet.

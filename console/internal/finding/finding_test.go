@@ -259,6 +259,18 @@ func TestOnlyADelayQueueNeedsNoConsumer(t *testing.T) {
 	}
 }
 
+func TestTheAdviceWarnsIfAQueueMayBeADelayQueue(t *testing.T) {
+	for acked, warns := range []bool{true, false} {
+		q := sampleOf(start, client.QueueInfo{Name: "a", Ready: 5, Acked: uint64(acked), DeadLetterTarget: "b",
+			Settings: client.QueueSettings{TTL: time.Hour, ExpiredDead: true}}).Queues[0]
+		for _, mayLook := range []bool{true, false} {
+			found := unexplained(q, mayLook)
+			require.Len(t, found, 1)
+			require.Equal(t, warns, strings.Contains(found[0].Remedy, "A delay queue needs no consumer"), found[0].Remedy)
+		}
+	}
+}
+
 func TestGrowthIsMeasuredAgainstTheRateOfTheQueue(t *testing.T) {
 	for i, c := range []struct {
 		q        client.QueueInfo

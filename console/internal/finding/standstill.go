@@ -100,6 +100,9 @@ func standstill(q status.Queue, c cause, detail string) Finding {
 		f.Title = "A part of " + q.Title() + " is held up"
 	}
 	f.Aside, f.Detail, f.Remedy, f.Command = c.state.Text, detail, c.advice, remedy.Ferry(c.command, q.Name)
+	if c.reason == api.ExplainNoConsumer && q.MayBeDelayQueue() {
+		f.Remedy = "A delay queue needs no consumer: one would run its jobs early. Is this a work queue? " + f.Remedy
+	}
 	return f
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/delayqueue"
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -87,14 +88,15 @@ func (q Queue) Letters() uint64 { return letters.Count(q.QueueInfo) }
 // KeepsLetters reports whether its dead letters stay in its dead-letter queue.
 func (q Queue) KeepsLetters() bool { return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set }
 
-// shortTTL is the longest TTL that shows a delay queue before a message has expired in it.
-const shortTTL = 10 * time.Minute
+// IsDelayQueue reports whether its messages only wait to expire and be forwarded, as in a retry loop.
+func (q Queue) IsDelayQueue() bool { return q.delaySigns().Recognized() }
 
-// IsDelayQueue reports whether its messages only wait to expire and be forwarded, as in a retry loop. A work
-// queue can have the same settings, so a queue that has ever had a worker is none.
-func (q Queue) IsDelayQueue() bool {
-	hadWorker := q.Consumers > 0 || q.Acked > 0 || q.Delivered > q.Taken
-	return !hadWorker && !q.KeepsLetters() && q.Settings.ExpiredDead && (q.Expired > 0 || (q.Settings.TTL > 0 && q.Settings.TTL <= shortTTL))
+// MayBeDelayQueue reports whether it is a delay queue, or will count as one when a message has expired.
+func (q Queue) MayBeDelayQueue() bool { return q.delaySigns().Possible() }
+
+func (q Queue) delaySigns() delayqueue.Signs {
+	return delayqueue.Signs{ForwardsExpired: q.Settings.ExpiredDead && !q.KeepsLetters(), TTL: q.Settings.TTL,
+		Consumers: q.Consumers, Delivered: q.Delivered, Taken: q.Taken, Acked: q.Acked, Expired: q.Expired}
 }
 
 // Title returns its name for a sentence, safe to show.

@@ -267,21 +267,23 @@ groups:
           and sum by (job, group, queue) (ferry_queue_consumers) == 0
           unless sum by (job, group, queue) (ferry_queue_polled) > 0
           unless on (job, group, queue) ferry_queue_forwarded_letters >= ferry_queue_messages_ready
+          unless on (job, group, queue) ferry_queue_delaying
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} has {{ $value }} messages and no consumer"
-          description: "Messages have been ready for 5 minutes, and no client consumes or polls. Start the workers. `ferry message browse QUEUE` shows the messages, and leaves them there."
+          description: "Messages have been ready for 5 minutes, and no client consumes or polls. Start the workers. `ferry message browse QUEUE` shows the messages, and leaves them there. A delay queue needs no consumer: one would run its jobs early."
 
       - alert: FerryOldMessages
         expr: |
           max by (job, group, queue) (ferry_queue_oldest_message_age_seconds{queue!~".+[.]dlq"}) > 600
           unless on (job, group, queue) ferry_queue_forwarded_letters >= ferry_queue_messages_ready
+          unless on (job, group, queue) ferry_queue_delaying
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "the oldest message of {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
-          description: "Consumers lag: a message has been due for more than 10 minutes. Add consumers. `ferry design` calculates how many you need."
+          description: "Consumers lag: a message has been due for more than 10 minutes. Add consumers. `ferry design` calculates how many you need. A delay queue needs no consumer: one would run its jobs early."
 
       - alert: FerryMessageHeldLong
         expr: max by (job, group, queue) (ferry_queue_oldest_lease_age_seconds) > 3600
@@ -291,8 +293,15 @@ groups:
           summary: "a consumer of {{ $labels.queue }} has held a message for {{ $value | humanizeDuration }}"
           description: "A consumer has left a message unacked for more than an hour. A Celery task counts from its ETA. `ferry consumer list QUEUE` names the consumer. If it hangs, restart it, and its messages are delivered again."
 
+      # The increase outlasts a queue's metrics, as during an election or after a deletion. So the rule remembers
+      # a delay queue for as long, unless the present metrics show that it is none.
       - alert: FerryMessagesExpire
-        expr: sum by (job, group, queue) (increase(ferry_queue_expired_messages_total[10m])) > 0
+        expr: |
+          sum by (job, group, queue) (increase(ferry_queue_expired_messages_total[10m])) > 0
+          unless on (job, group, queue) (
+            last_over_time(ferry_queue_delaying[10m])
+            unless on (job, group, queue) (ferry_queue_expired_messages_total unless ferry_queue_delaying)
+          )
         labels: {severity: warning}
         annotations:
           summary: "messages of {{ $labels.queue }} expire before they are handled"

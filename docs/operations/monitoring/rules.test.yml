@@ -304,11 +304,11 @@ tests:
       - eval_time: 6m
         alertname: FerryNoConsumer
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "mail has 7 messages and no consumer",
-            description: &FerryNoConsumer "Messages have been ready for 5 minutes, and no client consumes or polls. Start the workers. `ferry message browse QUEUE` shows the messages, and leaves them there."}}]
+            description: &FerryNoConsumer "Messages have been ready for 5 minutes, and no client consumes or polls. Start the workers. `ferry message browse QUEUE` shows the messages, and leaves them there. A delay queue needs no consumer: one would run its jobs early."}}]
       - eval_time: 6m
         alertname: FerryOldMessages
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "the oldest message of mail has waited for 11m 0s",
-            description: &FerryOldMessages "Consumers lag: a message has been due for more than 10 minutes. Add consumers. `ferry design` calculates how many you need."}}]
+            description: &FerryOldMessages "Consumers lag: a message has been due for more than 10 minutes. Add consumers. `ferry design` calculates how many you need. A delay queue needs no consumer: one would run its jobs early."}}]
       - eval_time: 6m
         alertname: FerryDeadLetters
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail.dlq}, exp_annotations: {summary: "3 dead letters in mail.dlq",
@@ -577,6 +577,41 @@ tests:
         exp_alerts:
           - {exp_labels: {job: ferry, severity: warning, group: "0", queue: mixed}, exp_annotations: {summary: "the oldest message of mixed has waited for 11m 0s",
               description: *FerryOldMessages}}
+
+  - name: a delay queue raises nothing, also without a leader and after its deletion
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_delaying{job="ferry",instance="n1",group="0",queue="wait"}', values: '1x7 stale'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="wait"}', values: '3x7 stale'}
+      - {series: 'ferry_queue_consumers{job="ferry",instance="n1",group="0",queue="wait"}', values: '0x7 stale'}
+      - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n1",group="0",queue="wait"}', values: '660x7 stale'}
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="wait"}', values: '0+1x7 stale'}
+      - {series: 'ferry_queue_delaying{job="ferry",instance="n2",group="0",queue="wait"}', values: '_x10 1x7 stale'}
+      - {series: 'ferry_queue_messages_ready{job="ferry",instance="n2",group="0",queue="wait"}', values: '_x10 3x7 stale'}
+      - {series: 'ferry_queue_consumers{job="ferry",instance="n2",group="0",queue="wait"}', values: '_x10 0x7 stale'}
+      - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n2",group="0",queue="wait"}', values: '_x10 660x7 stale'}
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n2",group="0",queue="wait"}', values: '_x10 9+1x7 stale'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: FerryNoConsumer}
+      - {eval_time: 17m, alertname: FerryNoConsumer}
+      - {eval_time: 7m, alertname: FerryOldMessages}
+      - {eval_time: 17m, alertname: FerryOldMessages}
+      - {eval_time: 7m, alertname: FerryMessagesExpire}
+      - {eval_time: 9m, alertname: FerryMessagesExpire}
+      - {eval_time: 11m, alertname: FerryMessagesExpire}
+      - {eval_time: 20m, alertname: FerryMessagesExpire}
+
+  - name: a queue is no longer spared when it turns out to be a work queue
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_delaying{job="ferry",instance="n1",group="0",queue="jobs"}', values: '1x3 stale'}
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="jobs"}', values: '0+1x9'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: FerryMessagesExpire
+        exp_alerts:
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: jobs}, exp_annotations: {summary: "messages of jobs expire before they are handled",
+              description: *FerryMessagesExpire}}
 
   - name: the newest backup counts, also after its node is gone
     interval: 1h
