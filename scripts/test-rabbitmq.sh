@@ -9,6 +9,12 @@ target=test-rabbitmq first=$1 programs=$2
 . scripts/parts.sh
 
 need rabbitmq-server test -x /usr/lib/rabbitmq/bin/rabbitmq-server
+need python3-pika /usr/bin/python3 -c "import pika"
+need jq command -v jq
+
+# Runs the guide's move by shovel. It starts its own brokers, on the ports that the next part uses.
+shovel() { build && /usr/bin/python3 scripts/shovel_test.py; }
+part shovel shovel
 
 export BENCH_DIR="$dir" NODES=1
 trap 'scripts/peers/cluster.sh stop rabbit; rm -rf "$dir"' EXIT
