@@ -43,7 +43,8 @@ type app struct {
 	t        *testing.T
 	producer *role
 	workers  []*role
-	input    io.WriteCloser // of the producer; nil after the last job
+	input    io.WriteCloser // of the producer
+	offering bool           // each tick offers a job
 	jobs     map[string]*job
 	copied   int
 }
@@ -112,6 +113,11 @@ func startApp(t *testing.T, f framework, urls []string, c *counts) *app {
 		}
 		t.Log(c)
 	})
+	if f.delayQueues != "" { // a delayed job has no route until a worker has declared them
+		a.offer("plain", 0)
+		a.until("a worker has started", appPatience, func() bool { return a.workers[0].done+a.workers[1].done > 0 })
+	}
+	a.offering = true
 	return a
 }
 
@@ -143,7 +149,7 @@ func (a *app) open() (names []string) {
 // tick offers the next job unless the app lags, reads all output, and starts the workers again that have ended.
 func (a *app) tick() {
 	time.Sleep(jobEvery)
-	if answered := a.confirmed + a.unconfirmed; a.input != nil && len(a.jobs) <= answered+1 && len(a.open()) < openJobsMax {
+	if answered := a.confirmed + a.unconfirmed; a.offering && len(a.jobs) <= answered+1 && len(a.open()) < openJobsMax {
 		if kind := jobKinds[len(a.jobs)%len(jobKinds)]; kind == "delayed" {
 			a.offer(kind, shortDelay)
 		} else {
@@ -253,7 +259,7 @@ func (a *app) restartWorkers(times int) {
 
 func (a *app) finish() {
 	require.NoError(a.t, a.input.Close())
-	a.input = nil
+	a.offering = false
 	a.until("each confirmed job is done", longDelay+patience, func() bool { return len(a.open()) == 0 })
 }
 
@@ -262,11 +268,13 @@ func (a *app) checkQueues(admin *client.Conn) {
 	var letters int
 	a.until("the queues are empty", appPatience, func() bool {
 		letters = 0
-		found := false
+		found, delayed := false, false
 		for q, err := range admin.Queues(a.t.Context(), "") {
 			switch {
 			case err != nil:
 				return false
+			case a.delayQueues != "" && strings.HasPrefix(q.Name, a.delayQueues):
+				delayed = delayed || q.Published > 0
 			case !strings.Contains(q.Name, a.name):
 			case strings.HasSuffix(q.Name, "dlq"):
 				letters += int(q.Ready)
@@ -277,6 +285,7 @@ func (a *app) checkQueues(admin *client.Conn) {
 				require.EqualValues(a.t, 10, q.Settings.FailureLimit, "the queue is not protected")
 			}
 		}
+		require.Equal(a.t, a.delayQueues != "", delayed, "jobs have waited in the delay queues")
 		return found
 	})
 	a.tick()

@@ -29,9 +29,14 @@ async def handle(message: AbstractIncomingMessage) -> None:
 async def work(queue: AbstractQueue) -> None:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-    tag = await queue.consume(handle)
-    await stop.wait()
-    await queue.cancel(tag)
+    async with queue.iterator() as messages:  # at its end it cancels the consumer, and nacks the prefetched jobs
+        async def handle_all() -> None:
+            async for message in messages:
+                await handle(message)
+
+        handling = asyncio.create_task(handle_all())
+        await asyncio.wait([handling, asyncio.create_task(stop.wait())], return_when=asyncio.FIRST_COMPLETED)
+    await handling
 
 
 async def main() -> None:

@@ -10,7 +10,7 @@ use Symfony\Component\EventDispatcher\EventDispatcher;
 use Symfony\Component\Messenger\Bridge\Amqp\Transport\{AmqpTransport, Connection};
 use Symfony\Component\Messenger\Event\WorkerMessageFailedEvent;
 use Symfony\Component\Messenger\EventListener;
-use Symfony\Component\Messenger\Exception\TransportException;
+use Symfony\Component\Messenger\Exception\{RejectRedeliveredMessageException, TransportException};
 use Symfony\Component\Messenger\Handler\HandlersLocator;
 use Symfony\Component\Messenger\{Envelope, MessageBus, Middleware, Worker};
 use Symfony\Component\Messenger\Retry\MultiplierRetryStrategy;
@@ -52,13 +52,14 @@ $bus = new MessageBus([
 $transport = $connect();
 $events = new EventDispatcher();
 $events->addSubscriber(new EventListener\DispatchPcntlSignalListener());
-$events->addSubscriber(new EventListener\StopWorkerOnSigtermSignalListener());
+$events->addSubscriber(new EventListener\StopWorkerOnSignalsListener());
 $events->addSubscriber(new EventListener\SendFailedMessageForRetryListener(
     new ServiceLocator(['async' => fn (): AmqpTransport => $transport]),
     new ServiceLocator(['async' => fn (): MultiplierRetryStrategy => new MultiplierRetryStrategy(multiplier: 2)]),
 ));
 $events->addListener(WorkerMessageFailedEvent::class, function (WorkerMessageFailedEvent $event): void {
-    if ($event->willRetry()) {
+    // Symfony acks the other jobs that it retries.
+    if ($event->willRetry() && $event->getThrowable() instanceof RejectRedeliveredMessageException) {
         echo "copied {$event->getEnvelope()->getMessage()->job}\n";
     }
 });
