@@ -71,7 +71,6 @@ type counts struct {
 	dead                   int // dead letters, without the copies
 	copies                 int // dead letters of jobs that the framework has published again and rejected
 	exits                  int // of workers that were not told to stop
-	kills                  int // of workers that did not stop in time
 }
 
 func (c *counts) add(o counts) {
@@ -82,12 +81,11 @@ func (c *counts) add(o counts) {
 	c.dead += o.dead
 	c.copies += o.copies
 	c.exits += o.exits
-	c.kills += o.kills
 }
 
 func (c counts) String() string {
-	return fmt.Sprintf("confirmed=%d unconfirmed=%d lost=%d repeated=%d dead=%d rejected_copies=%d worker_exits=%d worker_kills=%d",
-		c.confirmed, c.unconfirmed, c.lost, c.repeated, c.dead, c.copies, c.exits, c.kills)
+	return fmt.Sprintf("confirmed=%d unconfirmed=%d lost=%d repeated=%d dead=%d rejected_copies=%d worker_exits=%d",
+		c.confirmed, c.unconfirmed, c.lost, c.repeated, c.dead, c.copies, c.exits)
 }
 
 // startApp connects the producer and one worker to the first node, and the other worker to the second.
@@ -238,18 +236,9 @@ func (a *app) restartWorkers(times int) {
 			old = append(old, w.program)
 			require.NoError(a.t, syscall.Kill(w.Pid(), syscall.SIGTERM))
 		}
-		for begin := time.Now(); slices.ContainsFunc(old, program.Running) && time.Since(begin) < stopGrace; {
-			a.tick()
-		}
+		a.until("the workers have stopped", stopGrace, func() bool { return !slices.ContainsFunc(old, program.Running) })
 		for _, p := range old {
-			if p.Running() {
-				a.kills++
-				require.LessOrEqual(a.t, a.kills, a.killsMax, "workers hang when they stop")
-				_ = syscall.Kill(-p.Pid(), syscall.SIGKILL) // it may have ended just now
-				<-p.Done()
-			} else {
-				require.Contains(a.t, p.output(), "stopped\n", "a worker has not stopped in order")
-			}
+			require.Contains(a.t, p.output(), "stopped\n", "a worker has not stopped in order")
 		}
 		a.tick()
 		a.exits -= len(old)

@@ -39,13 +39,10 @@ type framework struct {
 	shortDelays bool
 	// delayQueues is the prefix of the queues that its workers declare for delays. They lack its name.
 	delayQueues string
-	// killsMax is how many stops of its workers may hang. Celery 5.2 raises an exception from its handler of
-	// SIGTERM, and can so lose a part of a frame.
-	killsMax int
 }
 
 var frameworks = []framework{
-	{name: "celery_amqp", debian: "python3-celery", command: []string{python, "testdata/week_celery.py"}, killsMax: 6},
+	{name: "celery_amqp", debian: "python3-celery", command: []string{python, "testdata/week_celery.py"}},
 	{name: "celery_quorum", debian: "python3-celery", command: []string{python, "testdata/week_celery.py"}, delayQueues: "celery_delayed_"},
 	{name: "celery_sqs", debian: "python3-celery", command: []string{python, "testdata/week_celery.py"}, sqs: true, shortDelays: true},
 	{name: "symfony", debian: "php-symfony-messenger", command: []string{"/usr/bin/php", "testdata/week_symfony.php"}},

@@ -6,6 +6,7 @@ import sys
 
 from aio_pika import DeliveryMode, Message, connect_robust
 from aio_pika.abc import AbstractChannel, AbstractIncomingMessage, AbstractQueue
+from aio_pika.exceptions import ChannelInvalidStateError
 
 from week import BROKER, QUEUE, JobError, perform, say, send_all
 
@@ -21,7 +22,7 @@ async def publish(channel: AbstractChannel, job: str, seconds: int) -> None:
 
 
 async def handle(message: AbstractIncomingMessage) -> None:
-    with contextlib.suppress(JobError):
+    with contextlib.suppress(JobError, ChannelInvalidStateError):  # the job of a lost connection returns
         async with message.process(requeue=True):
             await asyncio.to_thread(perform, message.body.decode())
 
