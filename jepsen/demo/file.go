@@ -27,7 +27,8 @@ func makeFile(ctx context.Context, dir string, lines int) (*file, error) {
 	}
 	var text bytes.Buffer
 	count := 0
-	err = filepath.WalkDir(filepath.Join(strings.TrimSpace(string(root)), "src"), func(path string, d fs.DirEntry, err error) error {
+	sources := os.DirFS(filepath.Join(strings.TrimSpace(string(root)), "src")) // may be a symbolic link
+	err = fs.WalkDir(sources, ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -36,7 +37,7 @@ func makeFile(ctx context.Context, dir string, lines int) (*file, error) {
 		case d.IsDir() || filepath.Ext(path) != ".go":
 			return nil
 		}
-		source, err := os.ReadFile(path)
+		source, err := fs.ReadFile(sources, path)
 		for line := range strings.Lines(string(source)) {
 			fmt.Fprintf(&text, "%d\t%s\n", count, strings.TrimRight(line, "\r\n"))
 			count++

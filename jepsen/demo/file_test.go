@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,6 +17,17 @@ func TestFileIsNumberedAndKnownAgain(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
+}
+
+// In Debian's Go, src is a symbolic link.
+func TestSourcesMayBeBehindALink(t *testing.T) {
+	root, sources := t.TempDir(), t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(sources, "a.go"), []byte("package a\n"), 0o600))
+	require.NoError(t, os.Symlink(sources, filepath.Join(root, "src")))
+	t.Setenv("GOROOT", root)
+	f, err := makeFile(t.Context(), t.TempDir(), 1)
+	require.NoError(t, err)
+	require.Len(t, f.lines, 1)
 }
 
 func TestLineOfFindsWhatIsNoLine(t *testing.T) {
