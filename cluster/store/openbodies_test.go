@@ -18,6 +18,8 @@ import (
 
 // descriptorsIn counts the open files of this process in a directory.
 func descriptorsIn(t *testing.T, dir string) (n int) {
+	dir, err := filepath.EvalSymlinks(dir)
+	require.NoError(t, err)
 	all, err := filepath.Glob("/proc/self/fd/*")
 	require.NoError(t, err)
 	for _, fd := range all {
