@@ -32,7 +32,7 @@ var wrongBatches = []mistake{
 	{` `, "the body: it has only white space"},
 	{`{`, "the body: invalid JSON at byte 1: unexpected EOF"},
 	{`[]`, "the body: it must be a JSON object"},
-	{`messages=1`, "the body: it must be a JSON object"},
+	{`messages=1`, "JSON"}, // the rest depends on the version of Go
 	{`{"messages":[]} {}`, "more than one JSON object"},
 	{`{"messages":[],}`, "invalid JSON"},
 	{`{"messages":[{},]}`, "invalid JSON"},

@@ -56,11 +56,12 @@ var badDocuments = map[string]string{
 	"{}":                      `no list "users"`,
 	"{\r\"users\": x}":        "line 2",
 	"{\r\n\"users\": x}":      "line 2",
+	"\n\n{\"users\":\n1}":     "line 4",
 	`{"users":[]} {}`:         "after its last brace",
 	`{"users":[],"Users":[]}`: "twice",
 
 	`{"users":[{"name":"a","deny":[]}]}`:             `unknown field "deny"`,
-	`{"users":[{"name":"a","look":"q"}]}`:            "users.look",
+	`{"users":[{"name":"a","look":"q"}]}`:            ".look",
 	`{"users":[{"name":"a.b"}]}`:                     "invalid user name",
 	`{"users":[{"name":"admin"}]}`:                   "built in",
 	`{"users":[{"name":"a"},{"name":"a"}]}`:          "listed twice",

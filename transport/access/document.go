@@ -171,10 +171,12 @@ func Parse(text []byte) (Document, error) {
 		return Document{}, errors.New("the access document is empty")
 	}
 	var d Document
-	in := json.NewDecoder(bytes.NewReader(text))
+	// Whether the offsets in errors count leading white space depends on the version of Go.
+	start := len(text) - len(bytes.TrimLeft(text, " \t\r\n"))
+	in := json.NewDecoder(bytes.NewReader(text[start:]))
 	in.DisallowUnknownFields()
 	if err := in.Decode(&d); err != nil {
-		return Document{}, jsonError(text, err)
+		return Document{}, jsonError(text, start, err)
 	}
 	if _, err := in.Token(); err != io.EOF {
 		return Document{}, errors.New("the access document has text after its last brace")
@@ -188,9 +190,10 @@ func Parse(text []byte) (Document, error) {
 	return d, d.Validate()
 }
 
-func jsonError(text []byte, err error) error {
+// jsonError adds the line to an error of a decoder that has read text[start:].
+func jsonError(text []byte, start int, err error) error {
 	text = bom.WithLF(text)
-	line := func(offset int64) int { return 1 + bytes.Count(text[:min(int(offset), len(text))], []byte("\n")) }
+	line := func(offset int64) int { return 1 + bytes.Count(text[:min(start+int(offset), len(text))], []byte("\n")) }
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("the access document is not JSON: line %d: %w", line(e.Offset), err)
 	}
