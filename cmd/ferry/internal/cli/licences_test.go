@@ -53,8 +53,10 @@ func licenceOf(t *testing.T, dir string) string {
 
 // TestLicencesAreThoseOfTheModules compares the list with the files of each module in ferry.
 func TestLicencesAreThoseOfTheModules(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}",
-		"github.com/ferrymq/ferrymq/cmd/ferry").Output()
+	list := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}",
+		"github.com/ferrymq/ferrymq/cmd/ferry")
+	list.Env = append(os.Environ(), "GOOS=linux") // only that build has all modules
+	out, err := list.Output()
 	require.NoError(t, err)
 	found := map[string]string{}
 	for line := range strings.Lines(string(out)) {

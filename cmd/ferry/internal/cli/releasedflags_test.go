@@ -51,7 +51,11 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 				present[i] = strings.Replace(present[i], `--message-max size default=""`, `--message-max size default="1MiB"`, 1)
 			}
 		}
-		require.Empty(t, missingLines(t, commit, "commands.txt", 500, present), "these have changed since %s, or are gone", commit)
+		missing := missingLines(t, commit, "commands.txt", 500, present)
+		if !hasFaultSuite() {
+			missing = slices.DeleteFunc(missing, func(line string) bool { return strings.HasPrefix(line, "ferry jepsen ") })
+		}
+		require.Empty(t, missing, "these have changed since %s, or are gone", commit)
 	}
 }
 
