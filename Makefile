@@ -41,7 +41,7 @@ export CGO_ENABLED := 0
 run: build ## start three nodes and the console; Ctrl-C stops them and deletes their data
 	bin/ferry dev
 
-test: ## the quick tests in memory, and three nodes that lose their leader; needs only Go
+test: ## the quick tests in memory, and three nodes that lose their leader; needs Go, bash and tar
 	@scripts/test.sh test
 
 lint: ## gofmt, vet and staticcheck, for all modules and build tags, and actionlint

@@ -25,6 +25,23 @@ jobs:
           go-version-file: go.mod
       - run: make test lint
 
+  # On macOS, and with the newest Go. It also runs each night, because a new Go comes without a commit.
+  test-elsewhere:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+      - run: make test
+
   vulncheck:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
