@@ -21,8 +21,9 @@ while read -r what group; do
 done
 for group in $groups; do kill -s KILL -- "-$group"; done 2>/dev/null`
 
-// guardedScript reports the process group of a command before it starts it.
-const guardedScript = `echo "started $$" >&3 && exec "$@" 3>&-`
+// guardedScript reports the process group of a command before it starts it. It closes the pipe in a separate
+// step: otherwise bash 3.2, the sh of macOS, passes a copy to the command, and the guard never sees its end.
+const guardedScript = `echo "started $$" >&3 && exec 3>&- && exec "$@"`
 
 // guard is the shell that kills the commands of this process after its end.
 type guard struct {
