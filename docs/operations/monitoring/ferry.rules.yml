@@ -301,11 +301,18 @@ groups:
           unless on (job, group, queue) (
             last_over_time(ferry_queue_delaying[10m])
             unless on (job, group, queue) (ferry_queue_expired_messages_total unless ferry_queue_delaying)
+            unless on (job, group, queue) ( # its expired messages reach no queue
+              increase(ferry_queue_drops_total{reason=~"no_route|circle|stopped"}[10m]) > 0
+              or (
+                ferry_queue_drops_total{reason=~"no_route|circle|stopped"}
+                unless on (job, group, queue, reason) last_over_time(ferry_queue_drops_total[10m] offset 10m)
+              )
+            )
           )
         labels: {severity: warning}
         annotations:
           summary: "messages of {{ $labels.queue }} expire before they are handled"
-          description: "Messages or requests reached their TTL. They are lost, unless the queue dead-letters them. Add consumers, or give new messages more time."
+          description: "Messages or requests reached their TTL. They are lost, unless the queue dead-letters them. Add consumers, or give new messages more time. For a delay queue, repair the bindings of its dead-letter exchange instead."
 
       - alert: FerryMessagesDropped
         expr: sum by (job, group, queue) (increase(ferry_queue_dropped_messages_total[10m])) > 0

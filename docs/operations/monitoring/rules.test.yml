@@ -174,7 +174,7 @@ tests:
       - eval_time: 6m
         alertname: FerryMessagesExpire
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: codes}, exp_annotations: {summary: "messages of codes expire before they are handled",
-            description: &FerryMessagesExpire "Messages or requests reached their TTL. They are lost, unless the queue dead-letters them. Add consumers, or give new messages more time."}}]
+            description: &FerryMessagesExpire "Messages or requests reached their TTL. They are lost, unless the queue dead-letters them. Add consumers, or give new messages more time. For a delay queue, repair the bindings of its dead-letter exchange instead."}}]
       - eval_time: 6m
         alertname: FerryMessagesDropped
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: ticks}, exp_annotations: {summary: "ticks is full and drops messages",
@@ -612,6 +612,21 @@ tests:
         exp_alerts:
           - {exp_labels: {job: ferry, severity: warning, group: "0", queue: jobs}, exp_annotations: {summary: "messages of jobs expire before they are handled",
               description: *FerryMessagesExpire}}
+
+  - name: a delay queue is not spared while its messages reach no queue
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_delaying{job="ferry",instance="n1",group="0",queue="wait"}', values: '1x30'}
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="wait"}', values: '0+1x30'}
+      - {series: 'ferry_queue_drops_total{job="ferry",instance="n1",group="0",queue="wait",reason="no_route"}', values: '_x3 1x20 2x6'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: FerryMessagesExpire
+        exp_alerts: &lostInDelay
+          - {exp_labels: {job: ferry, severity: warning, group: "0", queue: wait}, exp_annotations: {summary: "messages of wait expire before they are handled",
+              description: *FerryMessagesExpire}}
+      - {eval_time: 20m, alertname: FerryMessagesExpire}
+      - {eval_time: 28m, alertname: FerryMessagesExpire, exp_alerts: *lostInDelay}
 
   - name: the newest backup counts, also after its node is gone
     interval: 1h
