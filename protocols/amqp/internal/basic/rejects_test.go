@@ -96,6 +96,22 @@ func TestTheRejectsOfAConsumerThatStopsCountOneFailure(t *testing.T) {
 			p.nack(1, 3)
 			p.expectLeft("", 3)
 		},
+		"but all nacks count if only a nack came before the cancel": func(_ *testing.T, p *program) {
+			p.prefetch("abc")
+			p.nack(1, 1)
+			p.must(p.Cancel("c", false))
+			p.nack(2, 3)
+			p.expectLeft("", 3)
+		},
+		"but all nacks count between acks": func(_ *testing.T, p *program) {
+			p.prefetch("abcde")
+			p.must(p.Ack(1, false))
+			p.must(p.Cancel("c", false))
+			p.nack(2, 2)
+			p.must(p.Ack(3, false))
+			p.nack(4, 5)
+			p.expectLeft("", 3)
+		},
 		"thousands on a slow link": func(t *testing.T, p *program) {
 			needsRealTime(t)
 			p.prefetch(strings.Repeat("a", 3000))
