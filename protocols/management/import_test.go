@@ -9,6 +9,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // importQueue applies an export of RabbitMQ 3 with one queue, and returns the number of changes.
@@ -96,4 +98,11 @@ func TestTheKeysOfDelayedRetryAreEffective(t *testing.T) {
 	importQueue(t, n.Conn, "q", "quorum", `{}`)
 	c.want(201, `PUT policies/%2F/p {"pattern": "", "definition": `+keys+`}`)
 	c.get("queues/%2F/q").has(`{"effective_policy_definition": ` + keys + `}`)
+}
+
+// RabbitMQ refuses to import a policy without its vhost.
+func TestAVhostWithOnlyAPolicyExists(t *testing.T) {
+	c, n := start(t)
+	require.NoError(t, declaration.SetPolicy(t.Context(), n.Conn, access.Policy{Vhost: "shop", Name: "p", Definition: []byte(`{"max-length":5}`)}))
+	c.get("vhosts/shop").has(`{"name": "shop"}`)
 }

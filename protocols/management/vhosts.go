@@ -129,7 +129,7 @@ func endOfRun(native string) string {
 // hostOf returns the virtual host of a native name, which is then in use.
 type hostOf func(native string) (*host, error)
 
-// hosts returns the virtual hosts that are listed, have exchanges, or are used by addQueues.
+// hosts returns the virtual hosts that are listed, have policies or exchanges, or are used by addQueues.
 func (c *call) hosts(addQueues func(hostOf) error) ([]*host, error) {
 	x, err := c.conn.Extras(c.Context())
 	if err != nil {
@@ -137,6 +137,11 @@ func (c *call) hosts(addQueues func(hostOf) error) ([]*host, error) {
 	}
 	if x.Vhost(string(vhost.Default)) == nil && c.o.Rules().MayUnder(c.user(), "") {
 		x.SetVhost(access.Vhost{Name: string(vhost.Default)})
+	}
+	for _, p := range x.Policies {
+		if x.Vhost(p.Vhost) == nil {
+			x.SetVhost(access.Vhost{Name: p.Vhost})
+		}
 	}
 	hosts := map[vhost.Name]*host{}
 	for _, v := range x.Vhosts {
