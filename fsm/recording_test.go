@@ -207,6 +207,10 @@ var testsOfUsers = []namedTest{
 	{"unfinished policies", leavePoliciesUnfinished},
 	{"awaited consumers", leaveConsumersAwaited},
 	{"long outage", probeThroughLongOutage},
+	{"short histories", shortenHistories},
+	{"slow queues", leaveQueuesSlowed},
+	{"shared turns", TestFurtherTenantsShareOneTurn},
+	{"deletion in a shared turn", TestOperatorsFindTheMessagesOfATenantThatSharesATurn},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -226,6 +230,12 @@ var testsOfUpgrades = []namedTest{
 	{"option for tenants", TestTenantLimitNeedsVersion7},
 	{"order of headers", TestWindowIgnoresTheOrderOfAMQPHeadersFromVersion7},
 	{"retry copies", TestRetryCopyBecomesTheSuccessorFromVersion7},
+	{"paced consumers", TestAPacedQueueDeliversForEachIntervalAndAck},
+	{"paced takes", TestTakesAndWatchesOfAPacedQueueNeedTokens},
+	{"refused tenants", TestOnlyAQueueThatRefusesTenantsReportsTheirLimit},
+	{"reserve of takes", TestQueuesWithFewTakesShareAReserve},
+	{"ack after a nack", TestAckAfterANackRemovesOnlyAMessageTakenThroughSQS},
+	{"first results", TestTiedSessionKeepsItsFirstResult},
 }
 
 // recordTests runs tests, and records the entries of their drivers. It raises each driver to the
@@ -428,6 +438,64 @@ func probeThroughLongOutage(t *testing.T) {
 	}
 	if b := d.s.queueNamed("q").breaker; b.pauseMillis != api.BreakerOpenMillis || b.round < 2 {
 		t.Errorf("the breaker lacks its longest pause or doubled probes: %+v", b)
+	}
+}
+
+// shortenHistories fails messages with long errors of several kinds, within the budget for histories and beyond it.
+// Their letters stay, move to a target, or pass an exchange.
+func shortenHistories(t *testing.T) {
+	frames := strings.Repeat("\tat shop.Orders.handle(Orders.java:40)\r\n", 10)
+	texts := []string{
+		"brief", stackTrace(0), "java.io.IOException: closed\r\n" + frames, "a" + strings.Repeat("ü", 200),
+		"panic: no order\n\ngoroutine 1 [running]:\nmain.f()\n" + frames, "Error: no order\n" + frames + "}\n\nNode.js v22.1.0",
+	}
+	w := &brokenWorker{driver: newDriver(t), text: func(n int) string { return texts[n%len(texts)] }}
+	w.s.bounds.History = 16 << 10
+	w.create("to", 0, api.QueueOptions{})
+	w.create("routed", len(texts), withLetterRoute)
+	w.settle("routed", 1, api.ActionReject, 0)
+	w.create("q", 25, api.QueueOptions{})
+	w.nack("q", 1)
+	w.create("forwarded", len(texts), api.QueueOptions{DeadLetterTarget: "to"})
+	w.nack("q", 9)
+	w.publish("q", 60)
+	w.settle("q", 1, api.ActionReject, 0)
+	w.nack("forwarded", 10)
+	if d := w.last("forwarded.dlq").death(); d.Forgotten != 9 {
+		t.Errorf("the history is not short: %+v", d)
+	}
+	w.move("forwarded.dlq", "to")
+	w.route("routed", "to")
+	w.ok(&command.QueuePurge{OpHeader: w.op(), Queue: "q.dlq"})
+	w.nack("to", 2)
+}
+
+// leaveQueuesSlowed has a paced queue and two spent dispatch quotas, both in its middle and at its end.
+func leaveQueuesSlowed(t *testing.T) {
+	w := &brokenWorker{driver: newDriver(t)}
+	queues := []string{"paced", "minute", "hour"}
+	for i, quota := range []api.Rate{{}, {Count: 7, Seconds: 60}, {Count: 500, Seconds: 3600}} {
+		w.create(queues[i], 200, api.QueueOptions{Rules: api.QueueRules{DispatchQuota: quota}})
+	}
+	for round := range 20 {
+		w.lease += 3000
+		w.ok(&command.Pace{Queue: "paced", EveryMillis: 1000})
+		action := []api.Action{api.ActionNack, api.ActionAck}[round%2]
+		for _, queue := range queues {
+			var items []api.SettleItem
+			for _, e := range w.ok(&command.Take{OpHeader: w.op(), Queue: queue, MaxMessages: 50, QueueLease: true}).Effects {
+				if e.Token != 0 {
+					items = append(items, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token,
+						Action: action, Reason: api.ReasonMessage, Error: stackTrace(round)})
+				}
+			}
+			w.do(&command.Settle{OpHeader: w.op(), Items: items})
+		}
+	}
+	for _, queue := range queues {
+		if q := w.queue(queue); q.Ready == 0 || q.Ready == 200 {
+			t.Errorf("%s does not deliver slowly: %+v", queue, q)
+		}
 	}
 }
 

@@ -84,7 +84,8 @@ func TestRequestsPrefetchAndLabelsAreReportedAtTheirLimits(t *testing.T) {
 func TestQueuesWithFewTakesShareAReserve(t *testing.T) {
 	for version, want := range map[command.Version][]int{7: {40, 0}, 8: {40, 2, 2, 2, 1, 1, 1, 1, 0}} {
 		d := newDriver(t)
-		d.s.version, d.s.bounds.Takes = version, 40
+		d.ok(&command.SetVersion{Version: version})
+		d.s.bounds.Takes = 40
 		for i, takes := range want {
 			name := fmt.Sprint("q", i)
 			d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: name})
