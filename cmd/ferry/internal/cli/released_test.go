@@ -74,6 +74,9 @@ func (r *recording) hasProtection() bool { return r.hasPolicies() && r.commit !=
 // hasVersion7 reports whether the recording has an unfinished change of policies, and the other features of machine version 7.
 func (r *recording) hasVersion7() bool { return hasVersion6(r.commit) && r.commit != "d99f8c0c" }
 
+// hasVersion8 reports whether the recording has dispatch quotas, and the other features of machine version 8.
+func (r *recording) hasVersion8() bool { return r.hasVersion7() && r.commit != "88edaa1e" }
+
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
 	env := map[string]string{"FERRY_URL": r.node.url, "FERRY_TIMEOUT": patience}
@@ -166,6 +169,11 @@ func (r *recording) requireContents() {
 		r.requireShardsAndJobs()
 		r.requireAMQP()
 		r.requireSQS()
+	}
+	if r.hasVersion8() {
+		r.requireQuotas()
+		r.requireHistoriesAndTurns()
+		r.requireLateDelete()
 	}
 }
 
@@ -362,6 +370,58 @@ func (r *recording) requireInterruptedWork() {
 	r.requireMessages("awaiting", "for the next consumer\n")
 }
 
+// requireQuotas tries a recorded and a new queue under the stored policy with a rate per hour.
+func (r *recording) requireQuotas() {
+	t := r.t
+	conn, err := amqp.Dial("amqp://svc.clerk:" + recordedPassword + "@" + r.amqp + "/store")
+	require.NoError(t, err)
+	defer conn.Close()
+	ch := amqptest.Channel(t, conn)
+	for _, queue := range []string{"hourly", "hourly-new"} {
+		_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+		require.NoError(t, err)
+		require.Contains(t, r.ok("queue", "show", "vhost.store."+queue, "-o", "json"), `"dispatch_quota":"1/h"`)
+		for _, want := range []bool{true, false} {
+			r.ok("publish", "vhost.store."+queue, "job")
+			_, got, err := ch.Get(queue, false)
+			require.NoError(t, err)
+			require.Equal(t, want, got, queue)
+		}
+	}
+}
+
+// requireHistoriesAndTurns checks a short history, an abandoned message, and two tenants that share one turn.
+func (r *recording) requireHistoriesAndTurns() {
+	t := r.t
+	shortened := r.ok("message", "browse", "broken", "-o", "json")
+	require.Contains(t, shortened, `"failures":3`)
+	require.Equal(t, 1, strings.Count(shortened, `"error":"KeyError: 7\n…"`), shortened)
+
+	require.Contains(t, r.ok("explain", "vhost.store.abandoned", "-o", "json"), `"`+api.ExplainAbandoned+`"`)
+	r.requireMessages("vhost.store.abandoned", "healthy\n")
+
+	tenants := strings.Fields(r.ok("consume", "vhost.store.crowded", "--count", "10003", "--idle", patience))
+	require.Len(t, tenants, 10003)
+	require.Equal(t, []string{"10001", "1", "10002"}, tenants[10000:])
+}
+
+// requireLateDelete uses the receipt handle of a message whose visibility timeout the released build has set to 0.
+func (r *recording) requireLateDelete() {
+	if r.restored { // the handle is of another cluster
+		r.requireMessages("visible", "first\n")
+		return
+	}
+	var received struct {
+		Messages []struct{ ReceiptHandle string }
+	}
+	text, err := os.ReadFile(filepath.Join(r.directory, "received.json"))
+	require.NoError(r.t, err)
+	require.NoError(r.t, json.Unmarshal(text, &received))
+	r.sqs("visible", "DeleteMessage", `,"ReceiptHandle":"`+received.Messages[0].ReceiptHandle+`"`)
+	r.ok("publish", "visible", "second")
+	r.requireMessages("visible", "second\n")
+}
+
 func (r *recording) requireShardsAndJobs() {
 	bills := "bill 1\nbill 2\nbill 3\n"
 	if !r.restored {
@@ -411,11 +471,13 @@ func (r *recording) requireAMQP() {
 	}
 }
 
+func (r *recording) sqs(queue, action, fields string) string {
+	header := http.Header{"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}}
+	return r.post("/", header, `{"QueueUrl":"http://`+r.api+`/000000000000/`+queue+`"`+fields+`}`)
+}
+
 func (r *recording) requireSQS() {
-	call := func(action, fields string) string {
-		header := http.Header{"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}}
-		return r.post("/", header, `{"QueueUrl":"http://`+r.api+`/000000000000/mail.fifo"`+fields+`}`)
-	}
+	call := func(action, fields string) string { return r.sqs("mail.fifo", action, fields) }
 	require.Contains(r.t, call("ListQueueTags", ""), `"team":"shop"`)
 	require.Contains(r.t, call("GetQueueAttributes", `,"AttributeNames":["RedrivePolicy"]`), "failed.fifo")
 	received := call("ReceiveMessage", `,"MaxNumberOfMessages":10,"MessageAttributeNames":["All"]`)
@@ -443,7 +505,7 @@ func (r *recording) post(path string, header http.Header, body string) string {
 // machine version was raised, and for a cluster that is recovered from the directory.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
@@ -495,7 +557,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -514,6 +576,7 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 		"0064380b": ofVersion5,
 		"d99f8c0c": ofVersion5,
 		"88edaa1e": ofVersion5,
+		"3226c39e": append([]string{"i=broken,metered,visible"}, ofVersion5...),
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")

@@ -41,6 +41,7 @@ func TestReleasedClientSession(t *testing.T) {
 		{"0064380b", 5, 17}, {"0064380b", machine.VersionCurrent, 17},
 		{"d99f8c0c", 6, 17}, {"d99f8c0c", machine.VersionCurrent, 17},
 		{"88edaa1e", 7, 17}, {"88edaa1e", machine.VersionCurrent, 17},
+		{"3226c39e", 8, 18}, {"3226c39e", machine.VersionCurrent, 18},
 	} {
 		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
 			o := newOneNode(t)
