@@ -84,6 +84,12 @@ class Move(unittest.TestCase):
         url = f"amqp://{user}:guest@{node(broker, index)[1]}/{quote(self.vhost, safe='')}?heartbeat=0"
         return self.enterContext(pika.BlockingConnection(pika.URLParameters(url))).channel()
 
+    def target_answers(self) -> bool:
+        try:
+            return ready(self.channel("ferry-amqp", self.target), "orders") > 0
+        except pika.exceptions.AMQPError:
+            return False
+
     def step(self, commands: str) -> str:
         names = NAME.replace("shop", shlex.quote(self.vhost)).replace("ferry1:5672", node("ferry-amqp", self.target)[1])
         return shell(names + commands)
@@ -137,10 +143,10 @@ class Move(unittest.TestCase):
             started = pool.submit(self.step, START)
             wait("the first orders", lambda: ready(self.ferry, "orders") > 500)
             os.kill(node("ferry-amqp", self.target)[0], signal.SIGKILL)
-            self.addCleanup(cluster, f"node ferry-amqp {self.target}")
             started.result()
         self.assertGreater(ready(self.rabbit, "orders"), 0, "the move ended before the kill")
-        self.target = self.follower
+        cluster(f"node ferry-amqp {self.target}")  # the same address, as behind a load balancer
+        wait("the restarted node", self.target_answers)
         self.step(START)
         wait("the backlog", lambda: ready(self.rabbit, "orders") == 0)
         holder.close()
