@@ -26,8 +26,9 @@ import (
 //     the connection, and even if a declaration or the connection fails.
 //  4. A connection that may ack has no streaks. An early answer invites a publish that may be blocked, and the acks
 //     that would end the block would wait behind it in the socket.
-//  5. Producers throttle themselves by the message count. So exactly one publish must lie between two equal
-//     declarations, and the count includes the publishes that the streak has sent straight to the queue.
+//  5. Producers throttle themselves by the message count. So a publish must lie between two equal declarations,
+//     but at most one that can reach their queue. The count includes the publishes that the streak has sent straight
+//     to the queue.
 
 const (
 	// exactRepeats is how many repeated declarations of a streak wait for the cluster. Short programs get exact counts.
@@ -49,6 +50,7 @@ type streak struct {
 
 	mu         sync.Mutex
 	known      map[string]*repeatable // by keyOf
+	queues     []*repeatable          // those that declare a queue
 	sent       map[string]uint64      // for each declared queue, the publishes to it through the default exchange
 	publishes  uint64
 	repeats    uint64
@@ -64,6 +66,7 @@ type repeatable struct {
 
 	// The mutex of the streak guards these fields.
 	publishes  uint64       // of the streak, when the declaration last arrived
+	reaching   int          // publishes since then that can reach its queue; counted up to 2
 	answer     frame.Method // nil unless it has succeeded last time
 	answeredAt time.Time
 	counted    uint64 // the publishes of streak.sent that were stored before the answer
@@ -141,7 +144,13 @@ func (ch *openChannel) notePublish(publish *command) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.publishes++
-	if m := &ch.content.publish; m.Exchange == "" {
+	m := &ch.content.publish
+	for _, r := range s.queues {
+		if r.reaching < 2 && s.canReach(m, r.queue) {
+			r.reaching++
+		}
+	}
+	if m.Exchange == "" {
 		queue := vhost.Clean(m.RoutingKey)
 		if _, declared := s.sent[queue]; declared {
 			s.sent[queue]++
@@ -150,6 +159,45 @@ func (ch *openChannel) notePublish(publish *command) {
 	if s.unanswered == 0 && !ch.conn.owesNothing() {
 		s.owe(publish)
 	}
+}
+
+// canReach reports whether a publish may go to a queue. One through an exchange may go anywhere, unless the streak
+// has bound the queue, and its bindings lead the message only to other queues.
+func (s *streak) canReach(m *frame.BasicPublish, queue string) bool {
+	if m.Exchange == "" {
+		return vhost.Clean(m.RoutingKey) == queue
+	}
+	var bound, elsewhere, otherKey bool
+	byKey := m.Exchange == "amq.direct" || m.Exchange == "amq.topic"
+	for _, r := range s.known {
+		switch d := r.method.(type) {
+		case *frame.ExchangeBind:
+			return true
+		case *frame.ExchangeDeclare:
+			byKey = byKey || (d.Exchange == m.Exchange && (d.Type == "direct" || d.Type == "topic"))
+		case *frame.QueueBind:
+			own := vhost.Clean(d.Queue) == queue
+			bound = bound || own
+			switch {
+			case d.Exchange != m.Exchange:
+			case !own:
+				elsewhere = true
+			case mayMatch(d.RoutingKey, m.RoutingKey):
+				return true
+			default:
+				otherKey = true
+			}
+		}
+	}
+	return !bound || !elsewhere || (otherKey && !byKey)
+}
+
+// mayMatch compares the key of a binding with a routing key, up to its first wildcard.
+func mayMatch(pattern, key string) bool {
+	if i := strings.IndexAny(pattern, "*#"); i >= 0 {
+		return strings.HasPrefix(key+".", pattern[:i])
+	}
+	return pattern == key
 }
 
 // noteMethod is like notePublish for any other method. It answers the method if it may.
@@ -186,17 +234,18 @@ func (s *streak) add(cmd *command, payload []byte) bool {
 		s.known[key] = r
 		if m, ok := cmd.method.(*frame.QueueDeclare); ok {
 			r.queue = vhost.Clean(m.Queue)
+			s.queues = append(s.queues, r)
 			if _, declared := s.sent[r.queue]; !declared {
 				s.sent[r.queue] = 0
 			}
 		}
 	}
-	publishedOnce := r.publishes+1 == s.publishes
+	publishedOnce := r.publishes < s.publishes && r.reaching <= 1
 	if publishedOnce {
 		s.repeats++
 	}
 	cmd.repeatable, cmd.sentBefore = r, s.sent[r.queue]
-	r.publishes = s.publishes
+	r.publishes, r.reaching = s.publishes, 0
 	if publishedOnce && r.answer != nil && time.Since(r.answeredAt) < answerLife && s.mayAnswerEarly() {
 		s.owe(cmd)
 		s.channel.Send(r.earlyAnswer(cmd.sentBefore))

@@ -119,6 +119,50 @@ func TestADeclarationWaitsForTheClusterAgain(t *testing.T) {
 	}
 }
 
+func TestOnlyPublishesThatCanReachItsQueueMakeADeclarationWait(t *testing.T) {
+	// A send declares the parts that it names, and publishes once.
+	type send struct{ exchange, kind, queue, binding, key string }
+	for name, test := range map[string]struct {
+		turns [2]send
+		early bool
+	}{
+		"two queues":        {[2]send{{queue: "a", key: "a"}, {queue: "b", key: "b"}}, true},
+		"two exchanges":     {[2]send{{exchange: "x", kind: "fanout"}, {exchange: "y", kind: "fanout"}}, true},
+		"with their queues": {[2]send{{"x", "fanout", "a", "a", ""}, {"y", "fanout", "b", "b", ""}}, true},
+		"two keys":          {[2]send{{"x", "direct", "a", "a", "a"}, {"x", "direct", "b", "b", "b"}}, true},
+		"two patterns":      {[2]send{{"x", "topic", "a", "a.*", "a.1"}, {"x", "topic", "b", "b.#", "b"}}, true},
+		"one queue":         {[2]send{{queue: "a", key: "a"}, {queue: "b", key: "a"}}, false},
+		"one fanout":        {[2]send{{"x", "fanout", "a", "a", "a"}, {"x", "fanout", "b", "b", "b"}}, false},
+		"one pattern":       {[2]send{{"x", "topic", "a", "a.#", "a.1"}, {"x", "topic", "b", "a", "a"}}, false},
+		"unknown bindings":  {[2]send{{"x", "direct", "a", "", "a"}, {"y", "direct", "b", "b", "b"}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withScene(t, 10, func(s *scene) {
+				s.failDeclarations()
+				c := s.connect(frame.ConnectionTuneOk{})
+				var lastRound time.Time
+				for range exactRepeats + 3 {
+					lastRound = time.Now()
+					for _, turn := range test.turns {
+						if turn.exchange != "" {
+							c.isEarly(&frame.ExchangeDeclare{Exchange: turn.exchange, Type: turn.kind})
+						}
+						if turn.queue != "" {
+							c.isEarly(&frame.QueueDeclare{Queue: turn.queue})
+						}
+						if turn.binding != "" {
+							c.isEarly(&frame.QueueBind{Queue: turn.queue, Exchange: turn.exchange, RoutingKey: turn.binding})
+						}
+						m := &frame.BasicPublish{Exchange: turn.exchange, RoutingKey: turn.key}
+						c.write(frame.AppendContent(method(1, m), 1, nil, []byte("x"), frameMax))
+					}
+				}
+				require.Equal(s, test.early, time.Since(lastRound) == 0)
+			})
+		})
+	}
+}
+
 func TestAConnectionThatMayAckGetsNoEarlyAnswers(t *testing.T) {
 	for m, early := range map[frame.Method]bool{
 		&frame.BasicConsume{}:            false,

@@ -258,6 +258,9 @@ func (h fakeHandler) Declare(ctx context.Context, method frame.Method) (frame.Me
 		}
 	}
 	var answer frame.Method = &frame.QueueBindOk{}
+	if _, ok := method.(*frame.ExchangeDeclare); ok {
+		answer = &frame.ExchangeDeclareOk{}
+	}
 	if m, ok := method.(*frame.QueueDeclare); ok {
 		if m.Queue == "missing" {
 			return nil, frame.Errorf(frame.NotFound, "no queue")
