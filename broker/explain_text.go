@@ -139,7 +139,7 @@ func waitingText(y *fsm.ExplainedCause) string {
 	case api.ExplainRetrying:
 		return api.Count(y.Count, "message") + " waiting for the next attempt"
 	case api.ExplainAbandoned:
-		return fmt.Sprintf("%s returned because a worker closed its channel during its first job; %s was delivered %s. "+
+		return fmt.Sprintf("%s returned because a worker closed its channel during its first job of this queue; %s was delivered %s. "+
 			"This counts no failure. If the message crashes its handler, make the worker catch the exception and nack",
 			api.Count(y.Count, "message"), y.ID.Text(), api.Count(y.Of, "time"))
 	case api.ExplainAwaitsRetry:

@@ -21,8 +21,11 @@ func decodeSettle(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	for i := range m.Items {
-		if it := &m.Items[i]; it.Reason == api.ReasonAbandoned && in.require(command.VersionAbandoned, "this reason") != nil {
-			it.Reason = api.ReasonMessage // the rule of the older versions
+		switch it := &m.Items[i]; { // older versions keep their rules for closes
+		case it.Reason == api.ReasonAbandoned && in.require(command.VersionAbandoned, "this reason") != nil:
+			it.Reason = api.ReasonMessage
+		case it.Reason == api.ReasonLeft && in.require(command.VersionLeft, "this reason") != nil:
+			it.Reason = api.ReasonShutdown
 		}
 	}
 	return &command.Settle{OpHeader: head, Items: m.Items}, checkSettle(in.o, &m)
@@ -47,7 +50,7 @@ func checkSettles(items []api.SettleItem) error {
 		switch {
 		case it.Action < api.ActionAck || it.Action > api.ActionExtend:
 			return refuse(api.CodeInvalid, "settle %d: unknown action %d", i, it.Action)
-		case it.Reason > api.ReasonAbandoned: // the highest reason
+		case it.Reason > api.ReasonLeft: // the highest reason
 			return refuse(api.CodeInvalid, "settle %d: unknown reason %d", i, it.Reason)
 		case it.DelayMs > api.MaxRetryMillis:
 			return refuse(api.CodeInvalid, "settle %d: a delay of %d ms, at most %d", i, it.DelayMs, api.MaxRetryMillis)

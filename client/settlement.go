@@ -43,7 +43,7 @@ func (h Handle) Ack() Settlement { return h.settlement("ack", api.SettleItem{Act
 // Nack returns the message for another attempt, like Delivery.Nack.
 func (h Handle) Nack(opts ...NackOption) Settlement {
 	item, err := nackOf(opts)
-	if err == nil && (item.Reason < api.ReasonMessage || item.Reason > api.ReasonAbandoned) {
+	if err == nil && (item.Reason < api.ReasonMessage || item.Reason > api.ReasonLeft) {
 		err = errorf(api.CodeInvalid, "nack", "", "unknown reason %d", item.Reason)
 	}
 	if err != nil {

@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // A message is abandoned if its worker has closed in order before it finished any job (api.ReasonAbandoned).
 // Two ordinary programs look alike here: a handler that has raised an exception, and a worker that holds a
@@ -8,26 +11,38 @@ import "github.com/ferrymq/ferrymq/transport/api"
 //
 // If it is none, no limit and no breaker sees it. The message still waits for the queue's backoff, which grows
 // with each such close, so that other messages pass a poison message.
+//
+// A worker with several queues also abandons the first message of each other queue in which it has finished no job
+// (api.ReasonLeft). It may never have begun that message, so this is a failure in no queue.
 
 // causeAbandoned is the value of message.lastEnd after such a close without a failure. Clients get
 // api.CauseSettled in its place. The value is part of the snapshot format.
 const causeAbandoned api.Cause = 254
 
-// failsAbandoned reports whether abandoning a leased message counts as its failure. It does where the program
-// has asked for RabbitMQ's count of deliveries, or for an order in which no message could pass this one.
-func (q *queue) failsAbandoned(sequence uint64) bool {
+// reasonOfClose returns the reason that applies when a leased message is abandoned. ReasonAbandoned is a failure
+// where the program has asked for RabbitMQ's count of deliveries, or for an order in which no message could pass.
+func (q *queue) reasonOfClose(sequence uint64, reason api.Reason) api.Reason {
 	l, _ := q.leased.Get(sequence)
 	labels := q.options.labels()
-	return labels.isQuorum() || labels.hasDeliveryLimit() || q.settings.Exclusive || q.isGroup(l.subqueue)
+	ordered := q.settings.Exclusive || q.isGroup(l.subqueue)
+	switch {
+	case reason == api.ReasonLeft && ordered:
+		return api.ReasonShutdown
+	case reason == api.ReasonAbandoned && (ordered || labels.isQuorum() || labels.hasDeliveryLimit()):
+		return api.ReasonMessage
+	}
+	return reason
 }
 
-// waitAtBack lets a message that was often abandoned wait for its backoff behind all others. The backoff has a
-// maximum, so at the front enough poison messages would take turns for ever.
-func (s *state) waitAtBack(q *queue, sequence uint64, m message, delay int64) {
-	m.at = millisOf(s.clock.LeaseMillis + delay)
-	q.ids.remove(m.id(), sequence)
-	s.putWaiting(q, q.nextSequence(m.id()), m)
-	renumberJob(s, q, sequence, q.sequences)
+// abandonsAtBack reports whether an abandoned message goes behind all others. Backoff alone would not do: it has a
+// maximum, so enough poison messages would take turns at the front for ever. A classic queue without backoff or a
+// failure limit keeps its order.
+func (q *queue) abandonsAtBack(v command.Version, m *message, delay int64) bool {
+	if m.failedAttempts() < endlessFailures || q.deadLetter == 0 {
+		return false
+	}
+	protected := q.settings.RetryDelay(1) > 0 || q.settings.FailureLimit > 0 || q.options.labels().isQuorum()
+	return delay > 0 || (protected && v.PassesAbandoned())
 }
 
 // abandoned adds the abandoned messages that wait for their backoff or are next in order. It names the one with

@@ -53,6 +53,8 @@ const (
 	VersionSenderIDs Version = 5
 	// VersionAbandoned is the first version with api.ReasonAbandoned.
 	VersionAbandoned Version = 8
+	// VersionLeft is the first version with api.ReasonLeft.
+	VersionLeft Version = 9
 )
 
 // Each difference between versions has a method, so that the code which depends on it says what differs
@@ -288,8 +290,20 @@ func (v Version) IgnoresHeaderOrder() bool { return v >= 7 }
 
 // KnowsReason reports whether a nack can have a reason.
 func (v Version) KnowsReason(r api.Reason) bool {
-	return (r >= api.ReasonMessage && r <= api.ReasonUnstarted) || (r == api.ReasonAbandoned && v >= VersionAbandoned)
+	switch r {
+	case api.ReasonAbandoned:
+		return v >= VersionAbandoned
+	case api.ReasonLeft:
+		return v >= VersionLeft
+	}
+	return r >= api.ReasonMessage && r <= api.ReasonUnstarted
 }
+
+// PassesAbandoned reports whether a message that was often abandoned can go to the back without a delay.
+func (v Version) PassesAbandoned() bool { return v >= 9 }
+
+// KeepsErrorStarts reports whether the error of a short history also has the start of the text.
+func (v Version) KeepsErrorStarts() bool { return v >= 9 }
 
 // KeepsRetryCopies reports whether a message with record.TagRetryOf becomes the successor of that unique job.
 func (v Version) KeepsRetryCopies() bool { return v >= 7 }

@@ -47,6 +47,9 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	if it.Reason == api.ReasonShutdown && g.m.version >= 8 {
 		it.Reason = choose(t, "close", api.ReasonShutdown, api.ReasonAbandoned)
 	}
+	if it.Reason == api.ReasonUnstarted && g.m.version >= 9 {
+		it.Reason = choose(t, "close", api.ReasonUnstarted, api.ReasonLeft)
+	}
 	switch chance := percent(t, "delivery"); {
 	case chance < 80:
 		g.name(t, &it, g.held(s))
@@ -65,7 +68,7 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	case 0:
 		it.Action = choose(t, "action", 0, api.ActionHold+1)
 	case 1:
-		it.Reason = choose(t, "reason", 0, api.ReasonAbandoned, api.ReasonAbandoned+1)
+		it.Reason = choose(t, "reason", 0, api.ReasonAbandoned, api.ReasonLeft, api.ReasonLeft+1)
 	case 2:
 		it.DelayMs = api.MaxRetryMillis + 1
 	}

@@ -58,8 +58,9 @@ func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdic
 	case it.Action == api.ActionHold && m.version >= 4:
 		return m.checkHold(it)
 	case it.Action < api.ActionAck || it.Action > api.ActionExtend,
-		it.Action == api.ActionNack && (it.Reason < api.ReasonMessage || it.Reason > api.ReasonAbandoned),
+		it.Action == api.ActionNack && (it.Reason < api.ReasonMessage || it.Reason > api.ReasonLeft),
 		it.Action == api.ActionNack && it.Reason == api.ReasonAbandoned && m.version < 8,
+		it.Action == api.ActionNack && it.Reason == api.ReasonLeft && m.version < 9,
 		it.Action == api.ActionNack && it.DelayMs > api.MaxRetryMillis:
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
@@ -93,10 +94,15 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 	case api.ActionReject:
 		e.destination, e.outcome, e.recorded = dead, failed, true
 	case api.ActionNack:
-		if it.Reason == api.ReasonAbandoned && (held.holder.queue.settings.Exclusive || held.subqueue.group != "") {
-			it.Reason = api.ReasonMessage
+		if held.holder.queue.settings.Exclusive || held.subqueue.group != "" {
+			switch it.Reason {
+			case api.ReasonAbandoned:
+				it.Reason = api.ReasonMessage
+			case api.ReasonLeft:
+				it.Reason = api.ReasonShutdown
+			}
 		}
-		e.abandoned = it.Reason == api.ReasonAbandoned
+		e.abandoned = it.Reason >= api.ReasonAbandoned
 		e.recorded = it.Reason < api.ReasonShutdown || e.abandoned
 		e.responderLost = it.Reason == api.ReasonShutdown || e.abandoned
 		e.retryDelay, e.delay = e.recorded, int64(it.DelayMs)
@@ -105,6 +111,8 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 			e.failed, e.outcome = true, failed
 		case api.ReasonDownstream:
 			e.outcome = downstream
+		case api.ReasonLeft:
+			e.retryDelay = held.expires == 0
 		}
 	}
 	m.endLease(held, e)

@@ -65,6 +65,9 @@ const (
 	// ReasonAbandoned says that an AMQP worker has closed its channel during its first job. That is a failure only in
 	// a queue that counts deliveries as RabbitMQ does, or keeps an order. Below machine version 8 it always is.
 	ReasonAbandoned Reason = 5
+	// ReasonLeft is like ReasonAbandoned for a further consumer of the channel, and is a failure in no queue.
+	// Below machine version 9 it is ReasonShutdown.
+	ReasonLeft Reason = 6
 )
 
 // SettleItem settles one delivery.

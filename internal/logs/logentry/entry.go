@@ -155,7 +155,7 @@ var (
 	actions = [...]string{api.ActionAck: "ack", api.ActionNack: "nack", api.ActionReject: "reject", api.ActionExtend: "extend", api.ActionForward: "forward",
 		api.ActionHold: "hold"}
 	reasons = [...]string{api.ReasonMessage: "message", api.ReasonDownstream: "downstream", api.ReasonShutdown: "shutdown",
-		api.ReasonUnstarted: "unstarted", api.ReasonAbandoned: "abandoned"}
+		api.ReasonUnstarted: "unstarted", api.ReasonAbandoned: "abandoned", api.ReasonLeft: "left"}
 	causes = [...]string{command.DetachConnection: "connection", command.DetachNodeLost: "node"}
 
 	amendments = [...]string{api.AmendDelete: "delete", api.AmendMove: "move", api.AmendRequeue: "requeue",

@@ -37,26 +37,44 @@ func (c *Channel) Close(ctx context.Context, ending Ending) {
 		var oldest []unacked
 		oldest, held = splitOldest(held)
 		c.settler.settleNow(oldest, crash)
-	case ending == ClosedByClient && !c.finishedJob && len(held) > 0:
-		slices.SortFunc(held, func(a, b unacked) int { return cmp.Compare(a.tag, b.tag) })
-		c.settler.settle(&held[0], actionForFirstJob(held[0].consumer), false)
-		held = held[1:]
+	case ending == ClosedByClient:
+		c.abandonFirstJobs(held)
+		held = nil
 	}
 	c.settler.settleNow(held, giveBack)
 	c.settler.close(ctx)
 }
 
-// actionForFirstJob returns what happens to the oldest message of a channel that the client closes before it has
-// finished a job. c is nil for a get.
+// abandonFirstJobs returns the messages of a channel that the client has closed. Each consumer that has finished no
+// job abandons its oldest message. Only the first job of the whole channel can count a failure.
 //
 // Many libraries close in order when a handler raises an exception, and a poison message becomes the first job of
-// the restarted worker. A get with a close is how programs peek. Celery catches the exceptions of its tasks, so its
+// the restarted consumer. A get with a close is how programs peek. Celery catches the exceptions of its tasks, so its
 // close is a deploy.
-func actionForFirstJob(c *consumer) action {
-	if c == nil || c.beganWithTask {
-		return giveBack
+func (c *Channel) abandonFirstJobs(held []unacked) {
+	slices.SortFunc(held, func(a, b unacked) int { return cmp.Compare(a.tag, b.tag) })
+	seen := map[*consumer]bool{}
+	for i := range held {
+		from, how := held[i].consumer, left
+		switch {
+		case from == nil || from.beganWithTask || from.finishedJob || seen[from]:
+			how = giveBack
+		case i == 0 && !c.finishedJob:
+			how = abandoned
+		}
+		seen[from] = true
+		c.settler.settle(&held[i], how, false)
 	}
-	return abandoned
+}
+
+// noteFinished notes that the client has finished these jobs, with or without success.
+func (c *Channel) noteFinished(list []unacked) {
+	for i := range list {
+		c.finishedJob = true
+		if from := list[i].consumer; from != nil {
+			from.finishedJob = true
+		}
+	}
 }
 
 // splitOldest returns the first message of each consumer, and the others. All gets are like one consumer.

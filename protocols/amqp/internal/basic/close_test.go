@@ -22,19 +22,10 @@ func (p *program) reopen() {
 	p.Channel = amqptest.Channel(p.t, p.conn)
 }
 
+// closeTable has the whole programs. These tests have the details.
 func TestACloseCountsAFailureOnlyForTheFirstJobOfAChannel(t *testing.T) {
 	t.Parallel()
 	tests{
-		"poison reaches the delivery limit alone": func(_ *testing.T, p *program) {
-			q := p.withQueue(".limited", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 2})
-			q.send("abc")
-			for range 3 {
-				worker := q.other()
-				worker.expect(worker.consume(q.queue, "", false), "abc")
-				worker.must(worker.conn.Close())
-			}
-			q.expectLeft("bc", 1)
-		},
 		"a poller that dies counts its oldest get": func(t *testing.T, p *program) {
 			p.send("abc")
 			p.must(p.get().Ack(false))
@@ -119,25 +110,6 @@ func TestACloseCountsAFailureOnlyForTheFirstJobOfAChannel(t *testing.T) {
 			require.Equal(t, []int{1}, p.failures())
 			require.Equal(t, []int{0}, second.failures())
 		},
-		"100 peeks": func(t *testing.T, p *program) {
-			p.send("a")
-			for range 100 {
-				p.get()
-				p.reopen()
-			}
-			require.Equal(t, []int{0}, p.failures())
-		},
-		"100 workers that ack one job and leave": func(_ *testing.T, p *program) {
-			q := p.withQueue(".limited", amqp.Table{"x-delivery-limit": 0}) // any failure makes a dead letter
-			q.send(strings.Repeat("a", 102))
-			for range 100 {
-				q.must(q.Qos(3, 0, false))
-				q.expect(q.consume(q.queue, "", false), "aaa")
-				q.must(q.Ack(1, false))
-				q.reopen()
-			}
-			q.expectLeft("aa", 0)
-		},
 	}.runWith(t, quorum)
 }
 
@@ -206,4 +178,21 @@ func TestACloseIsAFailureInEveryQueueUntilTheVersionIsRaised(t *testing.T) {
 	p.prefetch("ab")
 	p.reopen()
 	require.Equal(t, []int{1, 0}, p.failures())
+}
+
+func TestACloseOnlyReturnsTheJobOfASecondQueueUntilTheVersionIsRaised(t *testing.T) {
+	t.Parallel()
+	for version, waiting := range map[string]uint64{"7": 0, "8": 0, "9": 1} {
+		p := connect(t, amqptest.Start(t, "--machine-version", version), "q", amqp.Config{})
+		p.declare(p.queue, nil)
+		second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
+		second.setPolicy(`{"retry":"fixed","retry-base":"5m"}`)
+		second.send("x")
+		p.prefetch("a")
+		p.expect(p.consume(second.queue, "second", false), "x")
+		p.must(p.Ack(1, false))
+		p.reopen()
+		q := second.info()
+		require.Equal(t, []uint64{1 - waiting, waiting, 0}, []uint64{q.Ready, q.Retrying, q.Dead}, "version %s", version)
+	}
 }

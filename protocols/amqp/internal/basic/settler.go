@@ -22,6 +22,7 @@ const (
 	crash             // it returns with a failure, because its consumer was lost
 	timedOut          // the same, because its consumer has held it for too long
 	abandoned         // its channel has closed during its first job; the queue decides whether that is a failure
+	left              // the same for the first job of a further consumer; that is never a failure
 	giveBack          // it returns without a failure
 	unstarted         // the same, and the client has never seen it
 )
@@ -29,6 +30,7 @@ const (
 const (
 	rejectText  = "rejected by an AMQP consumer"
 	requeueText = "requeued by an AMQP consumer"
+	closeText   = "its AMQP consumer closed the channel before its first ack"
 )
 
 // nacks has the options of the actions that return a message.
@@ -36,7 +38,8 @@ var nacks = [...][]client.NackOption{
 	requeue:    {client.WithError(requeueText)},
 	requeueOne: {client.WithError(requeueText)},
 	crash:      {client.WithError("the connection of its AMQP consumer was lost")},
-	abandoned:  {client.WithReason(client.Reason(api.ReasonAbandoned)), client.WithError("its AMQP consumer closed the channel before its first ack")},
+	abandoned:  {client.WithReason(client.Reason(api.ReasonAbandoned)), client.WithError(closeText)},
+	left:       {client.WithReason(client.Reason(api.ReasonLeft)), client.WithError(closeText)},
 	timedOut:   {client.WithError("its AMQP consumer did not ack it within the consumer timeout")},
 	giveBack:   {client.WithReason(client.ReasonShutdown)},
 	unstarted:  {client.WithReason(client.ReasonUnstarted)},
