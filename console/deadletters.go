@@ -29,6 +29,9 @@ type deadError struct {
 // CopiesWarning returns the text for letters that are Copied.
 func (deadError) CopiesWarning() string { return letters.CopiesWarning }
 
+// ShortenedWarning returns the text for letters that are Shortened.
+func (deadError) ShortenedWarning() string { return letters.ShortenedWarning }
+
 // Samples returns some of the dead letters.
 func (e deadError) Samples() []client.MessageID { return e.IDs[:min(len(e.IDs), samplesShown)] }
 

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -53,7 +51,7 @@ func (m *message) failedAttempts() uint32 {
 func (s *state) addAttempt(q *queue, c *consumer, m *message, note string) string {
 	most := api.MaxHistory
 	if !s.keepsDetails(q) {
-		most, note = 1, shortError(note)
+		most, note = 1, shortError(s.version, note)
 	}
 	if d := m.origin(); d != nil && d.Error == note {
 		note = d.Error // size counts one copy
@@ -124,32 +122,8 @@ func (s *view) keptOrigin(q *queue, d *api.Death) *api.Death {
 		return d
 	}
 	short := *d
-	short.Error = shortError(d.Error)
+	short.Error = shortError(s.version, d.Error)
 	return &short
-}
-
-// shortError returns what a short history keeps of an error. Of a long stack trace that is the line with the
-// exception, by which letters.Summary groups dead letters. A line that is too long loses its middle.
-func shortError(text string) string {
-	const gap = "…"
-	if len(text) <= shortErrorBytes {
-		return text
-	}
-	text, _, _ = strings.Cut(text, "\ngoroutine ") // Go does not indent its frames
-	// Package unicode would not do, because it changes with the version of Go.
-	isLetter := func(r rune) bool {
-		return ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') || (r >= utf8.RuneSelf && r != '…')
-	}
-	for line := range strings.Lines(text) {
-		if line[0] != ' ' && line[0] != '\t' && strings.ContainsFunc(line, isLetter) && !strings.HasPrefix(line, "Node.js v") {
-			text = strings.TrimRight(line, "\r\n")
-		}
-	}
-	if len(text)+len("\n"+gap) <= shortErrorBytes {
-		return text + "\n" + gap
-	}
-	const half = (shortErrorBytes - len(gap)) / 2
-	return strings.ToValidUTF8(text[:half], "") + gap + strings.ToValidUTF8(text[len(text)-half:], "")
 }
 
 // historySize is the size of histories, with the errors of deaths and origins.

@@ -175,7 +175,7 @@ func TestHistoriesStayWithinTheirBudgetAndLeaveAReserve(t *testing.T) {
 	w.nack("q", 10)
 	d := w.last("q.dlq").death()
 	require.Equal(t, []uint32{10, 10, 9, 1}, []uint32{d.Attempts, d.Failures, d.Forgotten, uint32(len(d.History))})
-	require.Regexp(t, `^KeyError: \d+\n…$`, d.Error)
+	require.Regexp(t, `^Traceback .*\n…\nKeyError: \d+\n…$`, d.Error)
 	require.Equal(t, d.Error, d.History[0].Error)
 
 	w.create("small", 3, api.QueueOptions{})
@@ -238,7 +238,7 @@ func TestOnlyAFurtherFailureShortensAStoredHistory(t *testing.T) {
 }
 
 func TestShortHistoriesChangeNoDelayOrCount(t *testing.T) {
-	for _, reason := range []api.Reason{api.ReasonMessage, api.ReasonDownstream, api.ReasonAbandoned} {
+	for _, reason := range []api.Reason{api.ReasonMessage, api.ReasonDownstream, api.ReasonAbandoned, api.ReasonLeft} {
 		run := func(budget int) (seen []any) {
 			w := newBrokenWorker(t, command.VersionCurrent, budget)
 			w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: "q", Settings: api.QueueSettings{FailureLimit: 30}})
@@ -266,6 +266,24 @@ func TestShortErrorKeepsTheException(t *testing.T) {
 		"Error: no order\n" + frames + "}\n\nNode.js v22.1.0":            "Error: no order\n…",
 		"a" + strings.Repeat("ü", 200) + "z":                             "a" + strings.Repeat("ü", 62) + "…" + strings.Repeat("ü", 62) + "z",
 	} {
-		require.Equal(t, want, shortError(text))
+		require.Equal(t, want, shortError(8, text))
+	}
+}
+
+func TestShortErrorAlsoKeepsTheStartFromVersion9(t *testing.T) {
+	java := strings.Repeat("\r\n\tat shop.Orders.handle(Orders.java:40)", 10)
+	php := "\nStack trace:\n" + strings.Repeat("#0 /app/Handler.php(77): handle()\n", 11) + "#11 {main}"
+	for text, start := range map[string]string{
+		"PaymentException: down" + php:                                "PaymentException: down\nStack trace:\n…\n",
+		strings.Repeat("ü", 200) + php:                                strings.Repeat("ü", 118) + "\n…\n",
+		"OrderException" + java + "\r\nCaused by: IOException" + java: "OrderException\n…\n",
+		"OrderException" + java:                                       "",
+		stackTrace(7):                                                 "Traceback (most recent call last):\n…\n",
+		stackTrace(7) + strings.Repeat("x", 240):                      "",
+		stackTrace(7) + strings.Repeat("x", 300):                      "",
+	} {
+		short := shortError(9, text)
+		require.Equal(t, start+shortError(8, text), short)
+		require.LessOrEqual(t, len(short), shortErrorBytes)
 	}
 }

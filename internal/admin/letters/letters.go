@@ -30,6 +30,10 @@ const MoveTaskLabel = "sqs.move."
 // CopiesWarning is shown with a Cause that is Copied.
 const CopiesWarning = "Other queues got copies of these letters. Return those of only one queue, or the work is done twice."
 
+// ShortenedWarning is shown with a Cause that is Shortened.
+const ShortenedWarning = "Some of these errors were shortened, because the failed messages of all queues took too much memory. " +
+	"A search by error sees only what is left. Redrive or purge old dead letters to make room."
+
 // Count returns how many messages of a queue are dead letters.
 func Count(q *client.QueueInfo) uint64 {
 	if q.DeadLetter == "" {
@@ -90,6 +94,7 @@ type Cause struct {
 	Command     *remedy.Command // returns them; nil if the user has no right on DiedIn
 	Others      int             // dead letters of other causes that Command also returns
 	Copied      bool            // an exchange has also routed some of them to other queues
+	Shortened   bool            // some have only a part of their error, to save memory
 
 	pattern errorPattern
 }
@@ -131,13 +136,17 @@ func Read(ctx context.Context, conn *client.Conn, queue string, f client.Filter)
 func isForwarded(queue string) bool { return !strings.HasSuffix(queue, api.DeadLetterSuffix) }
 
 func byCause(queue string, letters []letter) (all []*Cause) {
+	summary := Summary
+	if slices.ContainsFunc(letters, func(l letter) bool { return lacksMiddle(l.text) }) {
+		summary = summaryEnds
+	}
 	var patterns errorPatterns
 	for _, l := range letters {
-		patterns.learn(Summary(l.text))
+		patterns.learn(summary(l.text))
 	}
 	known := map[string]*Cause{}
 	for _, l := range letters {
-		p := patterns.of(Summary(l.text))
+		p := patterns.of(summary(l.text))
 		key := l.reason + ": " + p.key()
 		if isForwarded(queue) {
 			key = l.diedIn + " " + key
@@ -149,6 +158,7 @@ func byCause(queue string, letters []letter) (all []*Cause) {
 			all = append(all, c)
 		}
 		c.IDs, c.Copied = append(c.IDs, l.id), c.Copied || l.copied
+		c.Shortened = c.Shortened || isShortened(l.text)
 		if l.at.Before(c.First) {
 			c.First = l.at
 		}

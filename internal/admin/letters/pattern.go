@@ -42,7 +42,7 @@ func (p errorPattern) key() string {
 // longest returns the longest text that all errors of the pattern contain, and a command can be given.
 func (p errorPattern) longest() (most string) {
 	for _, part := range p {
-		for piece := range strings.SplitSeq(part, "\x00") {
+		for piece := range strings.FieldsFuncSeq(part, func(r rune) bool { return r == 0 || string(r) == gap }) {
 			if len(piece) > len(most) {
 				most = piece
 			}

@@ -224,4 +224,6 @@ type DeadCause struct {
 	Command string    `json:"command,omitempty"` // returns them
 	Others  int       `json:"others,omitempty"`  // letters of other causes that the command also returns
 	Copied  bool      `json:"copied,omitempty"`  // other queues got copies
+
+	Shortened bool `json:"shortened,omitempty"` // some errors were shortened to save memory
 }

@@ -110,7 +110,7 @@ func (l *letterList) add(ctx context.Context, q *client.QueueInfo) error {
 	l.Total, l.Copies = l.Total+count-copies, l.Copies+copies
 	for _, c := range found.All {
 		v := view.DeadCause{Queue: q.Name, DiedIn: c.DiedIn, Reason: c.Reason, Cause: c.Title, Example: c.Example,
-			Letters: len(c.IDs), First: c.First.UTC(), Last: c.Last.UTC(), Others: c.Others, Copied: c.Copied}
+			Letters: len(c.IDs), First: c.First.UTC(), Last: c.Last.UTC(), Others: c.Others, Copied: c.Copied, Shortened: c.Shortened}
 		if c.Command != nil {
 			v.Command = c.Command.String()
 		}
@@ -144,6 +144,9 @@ func (l *letterList) print() error {
 		}
 		if c.Copied {
 			c.Command += "\n" + letters.CopiesWarning
+		}
+		if c.Shortened {
+			c.Command += "\n" + letters.ShortenedWarning
 		}
 		commands = append(commands, c.Command)
 	}

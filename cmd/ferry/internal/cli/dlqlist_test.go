@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -153,4 +154,31 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 	s.must(err)
 	require.Contains(t, s.want(ExitOK, "consumer list --vhost shop"), "orders")
 	require.NotContains(t, s.want(ExitOK, "consumer list --vhost /"), "orders")
+}
+
+func TestOldDeadLettersLeaveANeighbourItsExceptions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	t.Parallel()
+	node := doortest.Start(t)
+	s := site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen}}
+	fail := func(queue string, jobs int, text string) {
+		s.want(ExitOK, "queue create "+queue+" --retry immediate")
+		require.Equal(t, ExitOK, ferryContext(t.Context(), s.env, strings.Repeat("job\n", jobs), "publish", queue, "--lines").code)
+		require.Equal(t, ExitOK, ferryContext(t.Context(), s.env, "", "consume", queue, "--follow", "-n", strconv.Itoa(10*jobs), "--nack", text).code)
+	}
+	fail("old", 1800, strings.Repeat("x", 1000))
+	java := strings.Repeat("\n\tat shop.Orders.handle(Orders.java:40)", 10)
+	for queue, text := range map[string]string{
+		"php":    "PaymentException: down\nStack trace:\n" + strings.Repeat("#0 /app/Handler.php(77): handle()\n", 20) + "#20 {main}",
+		"java":   "PaymentException: down" + java + "\nCaused by: IOException" + java,
+		"python": "Traceback:\n" + strings.Repeat("  File \"w.py\"\n", 30) + "PaymentException: " + strings.Repeat("ü", 141),
+	} {
+		fail(queue, 20, text)
+		require.NotContains(t, s.want(ExitOK, "dlq list "+queue), "shortened")
+		fail(queue, 80, text)
+		require.Regexp(t, `^100 `, s.want(ExitOK, "dlq redrive "+queue+" --error PaymentException --dry-run"))
+		require.Regexp(t, `CAUSE\n100 .*\n +ferry dlq redrive [^…\n]*\n +Some of these errors were shortened, because`, s.want(ExitOK, "dlq list "+queue))
+	}
 }
