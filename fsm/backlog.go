@@ -62,27 +62,32 @@ type Client struct {
 }
 
 // ownBacklog returns the backlog of a queue without its dead-letter queue.
-func (q *queue) ownBacklog() Backlog {
+func (s *view) ownBacklog(q *queue) Backlog {
 	if q.messageCount() == 0 {
 		return Backlog{}
 	}
 	memory := q.memory() - q.options.memory()
-	b := Backlog{Size: Size{q.bytes + memory, memory}} // a snapshot has the index too
+	b := Backlog{Size: Size{q.bytes + memory, memory}} // a snapshot has the index too, unpacked
 	if waiting, parked := uint64(q.waiting.Len()), uint64(q.parked.Len()); waiting+parked > 0 {
 		// The state has no sums for these, so they count with their average size.
 		each := (memory - q.packed.count*packedBytes) / (q.messageCount() - q.packed.count)
 		bytes := each + q.asideBytes/(waiting+parked)
 		b.Delayed, b.Dead = Size{waiting * bytes, waiting * each}, Size{parked * bytes, parked * each}
 	}
-	b.Memory += uint64(q.takes.Len())*takeBytes + q.groupDeathsAhead()
+	saved := s.usable(q.memoryCounted.saved)
+	b.Memory += uint64(q.takes.Len())*takeBytes + q.groupDeathsAhead() - saved.messages - saved.histories - saved.ahead
+	parked := q.parked.Packed()
+	saved = s.usable(savingsOf(parked, parked[countDeaths]*deathBytes))
+	b.Dead.Memory = min(b.Memory, b.Dead.Memory-min(b.Dead.Memory, saved.messages+saved.histories))
+	b.Delayed.Memory = min(b.Delayed.Memory, b.Memory-b.Dead.Memory)
 	return b
 }
 
 // backlogOf returns the backlog of a queue together with its dead-letter queue.
 func (s *view) backlogOf(q *queue) Backlog {
-	b := q.ownBacklog()
+	b := s.ownBacklog(q)
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
-		dead := letters.ownBacklog().Size
+		dead := s.ownBacklog(letters).Size
 		b.Size, b.Dead = b.Plus(dead), b.Dead.Plus(dead)
 	}
 	return b
@@ -151,7 +156,7 @@ func (s *view) LargestHeld(rule HoldRule) HeldQueue {
 }
 
 func (s *view) HeldForLetters(queues []uint64, rule HoldRule) HeldQueue {
-	return s.largestHeld(queues, rule, (*queue).ownBacklog)
+	return s.largestHeld(queues, rule, s.ownBacklog)
 }
 
 func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (held HeldQueue, position uint32) {

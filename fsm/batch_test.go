@@ -17,6 +17,8 @@ type driver struct {
 	number uint64
 	lease  int64
 	sent   func(*state, []byte) // called with each entry before it is applied, if it is set
+
+	unchecked bool // the state is too large for a check after each entry
 }
 
 // recordDriver is called with each new driver while tests are recorded.
@@ -43,7 +45,7 @@ func (d *driver) do(commands ...command.Command) Applied {
 		d.sent(d.s, entry)
 	}
 	a, err := d.s.Apply(d.s.Index()+1, entry)
-	if err == nil {
+	if err == nil && !d.unchecked {
 		err = d.s.Check()
 	}
 	if err != nil {

@@ -6,7 +6,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // already, or if it follows its group without a delivery. After a bad deploy, all of these die within minutes. So
 // the leader keeps that room free in advance.
 
-func (s *view) DeathsAhead() uint64 { return s.deathsAhead }
+func (s *view) DeathsAhead() uint64 { return s.deathsAhead - s.usable(s.saved).ahead }
 
 // deathsAhead returns the part of s.deathsAhead that a queue has.
 func (q *queue) deathsAhead() uint64 {
@@ -17,12 +17,14 @@ func (q *queue) deathsAhead() uint64 {
 	return ahead
 }
 
+const groupDeathBytes = messageBytes + deathBytes + moreBytes
+
 // groupDeathsAhead returns the memory that ready messages add if they follow the heads of their groups.
 func (q *queue) groupDeathsAhead() uint64 {
 	if q.subqueues == nil || q.settings.GroupFailure != api.GroupDead {
 		return 0
 	}
-	return uint64(q.subqueues.where.Len()) * (messageBytes + deathBytes + moreBytes)
+	return uint64(q.subqueues.where.Len()) * groupDeathBytes
 }
 
 // countDeathsAhead sets the part of s.deathsAhead that a queue has.

@@ -150,7 +150,9 @@ func (h *historySums) changeDetails(was, now int64) {
 	h.small += min(now, smallDetailBytes) - min(was, smallDetailBytes)
 }
 
-func (s *view) HistoryMemory() uint64 { return uint64(s.histories.memory) + uint64(s.takes)*takeBytes }
+func (s *view) HistoryMemory() uint64 {
+	return uint64(s.histories.memory) + uint64(s.takes)*takeBytes - s.usable(s.saved).histories
+}
 
 // countHistory must be called when a message enters or leaves q, or its history changes there.
 func (s *state) countHistory(q *queue, was, now *more) {

@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"reflect"
 	"runtime"
 	"strconv"
 	"strings"
@@ -19,8 +21,9 @@ import (
 // brokenWorker fails the messages that it takes. Its entries are too large to be recorded.
 type brokenWorker struct {
 	*driver
-	text  func(n int) string
-	texts int
+	text    func(n int) string
+	texts   int
+	shuffle bool // it settles in random order
 }
 
 func newBrokenWorker(t *testing.T, v command.Version, budget int) *brokenWorker {
@@ -55,6 +58,9 @@ func (w *brokenWorker) settle(queue string, times int, action api.Action, reason
 						Action: action, Reason: reason, Error: w.text(w.texts)})
 				}
 			}
+		}
+		if w.shuffle {
+			rand.New(rand.NewPCG(w.number, 0)).Shuffle(len(items), reflect.Swapper(items))
 		}
 		w.ok(&command.Settle{OpHeader: w.op(), Items: items})
 	}

@@ -135,10 +135,14 @@ func (x *idIndex) len() (n uint64) {
 	for i := range x.marks {
 		n += uint64(x.marks[i].messages)
 	}
-	if x.strays != nil {
-		n += uint64(x.strays.Len())
+	return n + uint64(x.strayCount())
+}
+
+func (x *idIndex) strayCount() int {
+	if x.strays == nil {
+		return 0
 	}
-	return n
+	return x.strays.Len()
 }
 
 // span has the sequence numbers above after, up to last.

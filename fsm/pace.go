@@ -140,7 +140,7 @@ func (s *view) Failures(queueID uint64) Failures {
 		return Failures{}
 	}
 	b := s.backlogOf(q)
-	f := Failures{Queue: q.name, Backlog: b, Memory: b.Dead.Memory + uint64(q.history.memory),
+	f := Failures{Queue: q.name, Backlog: b, Memory: b.Dead.Memory + uint64(q.history.memory) - s.usable(q.memoryCounted.saved).histories,
 		Failed: q.deliveries.failed, Acked: q.acked, Leased: uint64(q.leased.Len()), Remaining: q.messageCount() - uint64(q.parked.Len())}
 	if q.pace != nil {
 		f.PacedMillis = q.pace.every

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Random entries have the same outcome on a replica that is restored before each of them.
+// Random entries have the same outcome on a replica that is restored before each of them, and on one that
+// packs all its pages.
 // Every invariant holds after each entry, even if it leaves work for the next.
 func TestRandomReplicas(t *testing.T) {
 	if testing.Short() {
@@ -34,6 +35,7 @@ func randomReplicas(t *testing.T, seed uint64) {
 			in.b[i] = byte(rng.Uint32())
 		}
 		r := copyOf(t, s)
+		packAll(s)
 		entry := in.entry(&lease)
 		_, err := s.Apply(s.Index()+1, entry)
 		_, again := r.Apply(r.Index()+1, append([]byte(nil), entry...))

@@ -302,6 +302,9 @@ func (v Version) KnowsReason(r api.Reason) bool {
 // PassesAbandoned reports whether a message that was often abandoned can go to the back without a delay.
 func (v Version) PassesAbandoned() bool { return v >= 9 }
 
+// PacksPages reports whether every replica packs dead letters in memory. It changes no result.
+func (v Version) PacksPages() bool { return v >= 9 }
+
 // KeepsErrorStarts reports whether the error of a short history also has the start of the text.
 func (v Version) KeepsErrorStarts() bool { return v >= 9 }
 

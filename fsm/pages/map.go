@@ -2,7 +2,7 @@
 // such as the sequence numbers of messages and the tokens of leases. It stores the values
 // of 32 adjacent keys together. So values that are added in order take little more memory
 // than their own size, and removing the first key moves no others. A copy shares all pages
-// until one side changes them.
+// until one side changes them. A long map can also pack its pages, see packing.go.
 //
 // The package owns this layout, and must not know what the values are.
 //
@@ -25,6 +25,8 @@ type Map[V any] struct {
 	hot   *page[V]                    // the page that was changed last, as it mostly is the next one, too; nil: none
 	hotAt uint64                      // number of the hot page
 	spare *page[V]                    // the last page that became empty, for the next add; nil: none
+
+	packing *packing[V] // nil: no page is packed
 }
 
 // owners has the last owner number. Each copy of a map gets new ones, for itself and the
@@ -41,6 +43,9 @@ func (m *Map[V]) Copy() *Map[V] {
 	c.pages = *m.pages.Copy()
 	c.spare = nil                                   // the two maps must not fill the same page
 	m.owner, c.owner = owners.Add(1), owners.Add(1) // now neither owns the existing pages, so both copy before a change
+	if m.packing != nil {
+		c.packing = new(*m.packing)
+	}
 	return &c
 }
 
@@ -50,7 +55,7 @@ func (m *Map[V]) Get(key uint64) (v V, ok bool) {
 	if !ok || !p.has(key) {
 		return v, false
 	}
-	return p.at(p.rank(key)), true
+	return m.value(p, p.rank(key)), true
 }
 
 // Set sets the value of a key, and returns the previous one.
@@ -82,6 +87,9 @@ func (m *Map[V]) Delete(key uint64) (old V, ok bool) {
 		m.pages.Delete(key / perPage)
 		p.from, m.spare, m.hot = 0, p, nil // the empty page becomes the spare one
 	}
+	if m.count == 0 {
+		m.packing = nil
+	}
 	return old, true
 }
 
@@ -91,7 +99,7 @@ func (m *Map[V]) Min() (key uint64, v V, ok bool) {
 	if !ok {
 		return 0, v, false
 	}
-	return n*perPage + p.first(), p.at(0), true
+	return n*perPage + p.first(), m.value(p, 0), true
 }
 
 // Max returns the highest key.
@@ -100,7 +108,7 @@ func (m *Map[V]) Max() (key uint64, v V, ok bool) {
 	if !ok {
 		return 0, v, false
 	}
-	return n*perPage + p.last(), p.at(p.len() - 1), true
+	return n*perPage + p.last(), m.value(p, p.len()-1), true
 }
 
 // PopMin removes the lowest key, and returns it.
@@ -124,10 +132,11 @@ func (m *Map[V]) Scan(visit func(key uint64, v V) bool) {
 // Descend is like Scan, from the highest key that is at most pivot downwards.
 func (m *Map[V]) Descend(pivot uint64, visit func(key uint64, v V) bool) {
 	m.pages.Descend(pivot/perPage, func(n uint64, p *page[V]) bool {
+		values := m.values(p)
 		// left has the bits of the keys that are not visited yet. Its highest bit is the next key.
 		for left, rank := p.used, p.len()-1; left != 0; rank-- {
 			key := n*perPage + uint64(bits.Len32(left)-1)
-			if key <= pivot && !visit(key, p.at(rank)) {
+			if key <= pivot && !visit(key, values[rank]) {
 				return false
 			}
 			left &^= bit(key)
@@ -156,7 +165,9 @@ func (m *Map[V]) change(n uint64) *page[V] {
 	if !ok {
 		return nil
 	}
-	if p.owner != m.owner {
+	if p.block != nil {
+		p = m.unpack(n, p)
+	} else if p.owner != m.owner {
 		p = p.clone(m.owner)
 		m.pages.Set(n, p)
 	}
@@ -193,6 +204,7 @@ type page[V any] struct {
 	used  uint32 // bit n: the n-th key is in the map
 	from  int    // index of the first value in slots
 	slots []V    // zero outside of that part, so that removed values are freed
+	block *Block // in place of slots, if the page is packed
 }
 
 func bit(key uint64) uint32 { return 1 << (key % perPage) }
@@ -200,7 +212,6 @@ func bit(key uint64) uint32 { return 1 << (key % perPage) }
 func (p *page[V]) has(key uint64) bool { return p.used&bit(key) != 0 }
 func (p *page[V]) rank(key uint64) int { return bits.OnesCount32(p.used & (bit(key) - 1)) }
 func (p *page[V]) len() int            { return bits.OnesCount32(p.used) }
-func (p *page[V]) at(rank int) V       { return p.slots[p.from+rank] }
 func (p *page[V]) first() uint64       { return uint64(bits.TrailingZeros32(p.used)) }
 func (p *page[V]) last() uint64        { return uint64(bits.Len32(p.used) - 1) }
 func (p *page[V]) live() []V           { return p.slots[p.from : p.from+p.len()] }
@@ -259,14 +270,16 @@ func (p *page[V]) clone(owner uint64) *page[V] {
 
 // Iter iterates over the keys of a map in order. The map must not be changed meanwhile.
 type Iter[V any] struct {
-	pages btree.MapIter[uint64, *page[V]]
-	page  *page[V]
-	left  uint32 // bits of the keys in this page from the current one on
-	rank  int    // of the current key in its page
+	pages  btree.MapIter[uint64, *page[V]]
+	of     *Map[V]
+	page   *page[V]
+	values []V    // of the page; nil until one is needed
+	left   uint32 // bits of the keys in this page from the current one on
+	rank   int    // of the current key in its page
 }
 
 // Iter returns an iterator. Call First or Seek before Key and Value.
-func (m *Map[V]) Iter() *Iter[V] { return &Iter[V]{pages: m.pages.Iter()} }
+func (m *Map[V]) Iter() *Iter[V] { return &Iter[V]{pages: m.pages.Iter(), of: m} }
 
 // First goes to the lowest key. It returns false if there is none.
 func (it *Iter[V]) First() bool { return it.Seek(0) }
@@ -297,7 +310,12 @@ func (it *Iter[V]) Key() uint64 {
 }
 
 // Value returns the value of the current key.
-func (it *Iter[V]) Value() V { return it.page.at(it.rank) }
+func (it *Iter[V]) Value() V {
+	if it.values == nil {
+		it.values = it.of.values(it.page)
+	}
+	return it.values[it.rank]
+}
 
 func (it *Iter[V]) nextPage() bool {
 	if !it.pages.Next() {
@@ -309,6 +327,6 @@ func (it *Iter[V]) nextPage() bool {
 
 // enter goes to the first key of the page at which it.pages stands.
 func (it *Iter[V]) enter() {
-	it.page = it.pages.Value()
+	it.page, it.values = it.pages.Value(), nil
 	it.left, it.rank = it.page.used, 0
 }

@@ -59,11 +59,16 @@ func TestLikeAMap(t *testing.T) {
 			p := all[rapid.IntRange(0, len(all)-1).Draw(t, "which")]
 			some := rapid.Uint64Range(0, next).Draw(t, "some")
 			was, had := p.want[some]
-			switch rapid.SampledFrom([]string{"append", "append", "append", "pop", "delete", "delete", "set", "get", "seek", "copy"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{"append", "append", "append", "pop", "delete", "delete", "set", "get", "seek", "copy", "pack"}).Draw(t, "what") {
 			case "append":
 				next += rapid.SampledFrom([]uint64{1, 1, 1, 1, 2, 60, 200}).Draw(t, "gap")
-				p.m.Set(next, step)
+				p.m.SetPacked(next, step, wordPacker{})
 				p.want[next] = step
+			case "pack":
+				p.m.PackAll(wordPacker{})
+				if n := p.m.Packed()[0]; n != int64(len(p.want)) {
+					t.Fatalf("%d values are packed, want %d", n, len(p.want))
+				}
 			case "set":
 				if old, replaced := p.m.Set(some, step); old != was || replaced != had {
 					t.Fatalf("set %d: %d, %v", some, old, replaced)

@@ -1,0 +1,235 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/pages"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Dead letters and other messages that need the full struct wait in packed pages (pages/packing.go).
+//
+// Each message, death and attempt is a row of numbers. A row is stored as a mask of the numbers that differ from the
+// last row of its kind, and their differences. The numbers that differ most often come first, so most masks take one
+// byte. A page has each text once, and a row has its number. These bytes never leave the process.
+
+// store adds a ready or parked message to its map. A retry does not ask for packing: jitter brings retries back in
+// random order, and each would unpack a page.
+func store(to *pages.Map[message], sequence uint64, m message) {
+	if m.attempts > 0 && m.more != nil && m.more.death == nil && m.more.moved == 0 {
+		to.Set(sequence, m)
+	} else {
+		to.SetPacked(sequence, m, pagePacker{})
+	}
+}
+
+// pagePacker implements pages.Packer.
+type pagePacker struct{}
+
+func (pagePacker) Pack(all []message) *pages.Block {
+	r := rows{data: make([]byte, 0, 16*len(all))}
+	for i := range all {
+		r.putMessage(&all[i])
+	}
+	b := &pages.Block{Data: slices.Clone(r.data), Texts: slices.Clone(r.texts)}
+	countBlock(b, all, r.attemptBytes)
+	return b
+}
+
+func (pagePacker) Unpack(b *pages.Block, skip int, into []message) {
+	r := rows{data: b.Data, texts: b.Texts, skipping: true}
+	for range skip {
+		r.getMessage()
+	}
+	r.skipping = false
+	for i := range into {
+		into[i] = r.getMessage()
+	}
+}
+
+// rows writes or reads the rows of a page.
+type rows struct {
+	data         []byte
+	texts        []string
+	attemptBytes int  // the part of data that attempts take
+	skipping     bool // the results of reads are not used, so nothing is allocated for them
+
+	// The last row of each kind.
+	message               [18]int64
+	death, origin         [8]int64
+	firstAttempt, attempt [6]int64
+}
+
+// The optional parts of a message.
+const (
+	hasMore = 1 << iota
+	hasDeath
+	hasOrigin
+	hasCrash
+	hasRefusal
+)
+
+func bitIf(set bool, bit int64) int64 {
+	if set {
+		return bit
+	}
+	return 0
+}
+
+func (r *rows) putMessage(m *message) {
+	var x more
+	var entered int64
+	if m.more != nil {
+		x = *m.more
+	}
+	if x.death != nil {
+		entered = x.death.entered
+	}
+	has := bitIf(m.more != nil, hasMore) | bitIf(x.death != nil, hasDeath) | bitIf(x.origin != nil, hasOrigin) |
+		bitIf(x.inCrash, hasCrash) | bitIf(m.isRefused(), hasRefusal)
+	r.put(r.message[:],
+		int64(m.index), int64(m.position), int64(m.size), m.wall.int64(), int64(m.lastToken), m.expires.int64(),
+		entered, x.moved, x.delayEnded, int64(x.forgotten), int64(len(x.history)), has,
+		int64(m.attempts), int64(m.failures), int64(m.subqueue), m.at.int64(), int64(m.lastEnd), int64(m.flags))
+	r.putAttempts(x.history)
+	if x.death != nil {
+		r.putDeath(r.death[:], &x.death.Death)
+	}
+	if x.origin != nil {
+		r.putDeath(r.origin[:], x.origin)
+	}
+}
+
+func (r *rows) getMessage() message {
+	v := r.get(r.message[:])
+	m := message{
+		index: uint64(v[0]), position: uint32(v[1]), size: uint32(v[2]), wall: millisOf(v[3]), lastToken: uint64(v[4]), expires: millisOf(v[5]),
+		attempts: uint32(v[12]), failures: uint32(v[13]), subqueue: uint32(v[14]), at: millisOf(v[15]), lastEnd: api.Cause(v[16]), flags: flags(v[17]),
+	}
+	has := v[11]
+	if has&hasMore == 0 {
+		return m
+	}
+	x := more{moved: v[7], delayEnded: v[8], forgotten: uint32(v[9]), history: r.getAttempts(v[10]), inCrash: has&hasCrash != 0}
+	var died, origin api.Death
+	if has&hasDeath != 0 {
+		died = r.getDeath(r.death[:])
+	}
+	if has&hasOrigin != 0 {
+		origin = r.getDeath(r.origin[:])
+	}
+	if r.skipping {
+		return m
+	}
+	if has&hasDeath != 0 {
+		x.death = &death{Death: died, entered: v[6], refused: has&hasRefusal != 0}
+	}
+	if has&hasOrigin != 0 {
+		x.origin = new(origin)
+	}
+	m.more = new(x)
+	return m
+}
+
+func (r *rows) putDeath(last []int64, d *api.Death) {
+	r.put(last, d.AtMs, r.number(d.Error), int64(d.Attempts), int64(d.Failures),
+		r.number(d.Reason), r.number(d.Queue), int64(d.Forgotten), int64(len(d.History)))
+	r.putAttempts(d.History)
+}
+
+func (r *rows) getDeath(last []int64) api.Death {
+	v := r.get(last)
+	return api.Death{AtMs: v[0], Error: r.text(v[1]), Attempts: uint32(v[2]), Failures: uint32(v[3]),
+		Reason: r.text(v[4]), Queue: r.text(v[5]), Forgotten: uint32(v[6]), History: r.getAttempts(v[7])}
+}
+
+// putAttempts stores a history. Its first attempt is compared with the first one of the last history.
+func (r *rows) putAttempts(all []api.Attempt) {
+	from := len(r.data)
+	r.attempt = r.firstAttempt
+	for i := range all {
+		a := &all[i]
+		r.put(r.attempt[:], a.AtMs, int64(a.Token), r.sessionNumber(&a.Session), int64(a.Consumer), r.number(a.Error), r.number(a.Queue))
+		if i == 0 {
+			r.firstAttempt = r.attempt
+		}
+	}
+	r.attemptBytes += len(r.data) - from
+}
+
+func (r *rows) getAttempts(n int64) (all []api.Attempt) {
+	if n > 0 && !r.skipping {
+		all = make([]api.Attempt, n)
+	}
+	r.attempt = r.firstAttempt
+	for i := range n {
+		v := r.get(r.attempt[:])
+		if i == 0 {
+			r.firstAttempt = r.attempt
+		}
+		if !r.skipping {
+			all[i] = api.Attempt{AtMs: v[0], Token: uint64(v[1]), Consumer: uint32(v[3]), Error: r.text(v[4]), Queue: r.text(v[5])}
+			copy(all[i].Session[:], r.text(v[2]))
+		}
+	}
+	return all
+}
+
+// put appends a row, and makes it the last one of its kind.
+func (r *rows) put(last []int64, row ...int64) {
+	var mask uint64
+	for i, v := range row {
+		if v != last[i] {
+			mask |= 1 << i
+		}
+	}
+	r.data = binary.AppendUvarint(r.data, mask)
+	for ; mask != 0; mask &= mask - 1 {
+		i := bits.TrailingZeros64(mask)
+		r.data = binary.AppendVarint(r.data, row[i]-last[i])
+		last[i] = row[i]
+	}
+}
+
+// get reads a row into the last one of its kind, and returns that.
+func (r *rows) get(last []int64) []int64 {
+	mask, at := binary.Uvarint(r.data)
+	for ; mask != 0; mask &= mask - 1 {
+		difference, n := binary.Varint(r.data[at:])
+		last[bits.TrailingZeros64(mask)] += difference
+		at += n
+	}
+	r.data = r.data[at:]
+	return last
+}
+
+// number returns the number of a text, and adds the text if it is new. "" is 0.
+func (r *rows) number(text string) int64 {
+	if text == "" {
+		return 0
+	}
+	for i, known := range slices.Backward(r.texts) {
+		if known == text {
+			return int64(i + 1)
+		}
+	}
+	r.texts = append(r.texts, text)
+	return int64(len(r.texts))
+}
+
+// sessionNumber is like number, and allocates only for a new session.
+func (r *rows) sessionNumber(id *api.SessionID) int64 {
+	if i := slices.Index(r.texts, string(id[:])); i >= 0 {
+		return int64(i + 1)
+	}
+	return r.number(string(id[:]))
+}
+
+func (r *rows) text(number int64) string {
+	if number == 0 {
+		return ""
+	}
+	return r.texts[number-1]
+}

@@ -1,0 +1,107 @@
+package fsm
+
+import "github.com/ferrymq/ferrymq/fsm/pages"
+
+// The sums of memory.go, history.go and deathsahead.go count each message with its unpacked size, which snapshots
+// and older builds need. This file counts how much less the messages in packed pages take. That differs a little
+// between replicas, and after a restore, so Apply must never read it.
+
+// savings are the bytes by which MessageMemory, HistoryMemory and DeathsAhead are below the unpacked sizes.
+type savings struct{ messages, histories, ahead uint64 }
+
+// change replaces a part of a sum.
+func (sum *savings) change(was, now savings) {
+	sum.messages += now.messages - was.messages
+	sum.histories += now.histories - was.histories
+	sum.ahead += now.ahead - was.ahead
+}
+
+const (
+	packedPageBytes   = 200 // beside its rows and texts
+	textBytes         = 16  // beside its characters
+	dueBytes          = 32  // an entry in the index of times
+	strayBytes        = 36  // an entry in the index of IDs
+	packedLetterBytes = 40  // the most that a waiting message usually grows by when it becomes a packed letter
+)
+
+// The meaning of pages.Counts.
+const (
+	countMessages  = iota
+	countDeaths    // and origins
+	countExpiring  // messages with a TTL
+	countStored    // bytes, without those of histories
+	countHistories // bytes that histories save
+)
+
+// countBlock sets the counts of a packed page. attemptRows is the part of its data that attempts take.
+func countBlock(b *pages.Block, all []message, attemptRows int) {
+	unpacked, texts := 0, 0
+	for i := range all {
+		m := &all[i]
+		unpacked += int(m.more.size().memory)
+		b.Counts[countDeaths] += int32(bitIf(m.death() != nil, 1) + bitIf(m.origin() != nil, 1))
+		b.Counts[countExpiring] += int32(bitIf(!m.expires.zero(), 1))
+	}
+	for _, text := range b.Texts {
+		texts += textBytes + len(text)
+	}
+	histories := min(unpacked, attemptRows+texts)
+	b.Counts[countMessages] = int32(len(all))
+	b.Counts[countStored] = int32(packedPageBytes + cap(b.Data) + texts - histories)
+	b.Counts[countHistories] = int32(unpacked - histories)
+}
+
+// packedCounts returns the sums over all packed pages.
+func (h *messages) packedCounts() pages.Counts {
+	c := h.returned.Packed()
+	c.Add(1, h.parked.Packed())
+	if h.subqueues != nil {
+		c.Add(1, h.subqueues.packedPages)
+	}
+	return c
+}
+
+// changeReturned changes the returned messages of a subqueue, and keeps o.packedPages right.
+func (o *subqueues) changeReturned(n uint32, change func(*readyList)) {
+	l := o.at(n)
+	o.packedPages.Add(-1, l.returned.Packed())
+	change(&l.readyList)
+	o.packedPages.Add(1, l.returned.Packed())
+}
+
+// savingsOf returns the savings of packed pages. further is added to those of the messages.
+func savingsOf(c pages.Counts, further int64) savings {
+	messages := c[countMessages]*messageBytes - c[countStored] + further
+	return savings{messages: uint64(max(0, messages)), histories: uint64(c[countHistories])}
+}
+
+func (j *discarded) savings() savings { return savingsOf(j.packedCounts(), 0) }
+
+func (q *queue) savings() savings {
+	c := q.packedCounts()
+	strays := min(int64(q.ids.strayCount()), c[countMessages])
+	saved := savingsOf(c, c[countDeaths]*deathBytes-c[countExpiring]*dueBytes-strays*strayBytes)
+	if !q.packsLetters() {
+		return saved
+	}
+	// The first letters stay unpacked, so only the later ones need less in advance. An expired message leaves the
+	// index of times.
+	later := func(letters uint64) uint64 { return letters - min(letters, pages.PackFrom) }
+	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes)
+	saved.ahead = later(q.groupDeathsAhead()/groupDeathBytes) * (groupDeathBytes - packedLetterBytes)
+	return saved
+}
+
+// packsLetters reports whether many dead letters of a queue would stay packed. Its dead-letter queue has no
+// subqueues. A target has, and the pages of many subqueues are too empty.
+func (q *queue) packsLetters() bool {
+	return q.subqueues == nil || q.subqueues.all.Len() < pages.PackStride || !q.options.forwards()
+}
+
+// usable returns savings if every replica has them, and otherwise none.
+func (s *view) usable(saved savings) savings {
+	if !s.version.PacksPages() {
+		return savings{}
+	}
+	return saved
+}
