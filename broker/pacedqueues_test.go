@@ -19,7 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-const failingJobs = 5000 // about half of them fit into the memory as dead letters
+const failingJobs = 5000 // only a part of them fits into the memory with the errors of failJobs
 
 // withFailingJobs runs a test with failingJobs in the queue q, whose dead letters may have a target.
 func withFailingJobs(t *testing.T, target string, test func(t *testing.T, s *takeStage), changes ...func(*Options)) {
@@ -42,14 +42,15 @@ func withFailingJobs(t *testing.T, target string, test func(t *testing.T, s *tak
 	})
 }
 
-// failJobs starts a worker of q that fails a share of its jobs, which the caller can change.
+// failJobs starts a worker of q that fails a share of its jobs, which the caller can change. Each job has a long
+// error of its own, which packing cannot shrink.
 func (s *takeStage) failJobs(conn *client.Conn, share int64, failure error) (percent *atomic.Int64) {
 	var jobs atomic.Int64
 	percent = new(atomic.Int64)
 	percent.Store(share)
 	_, err := conn.Consume(s.t.Context(), "q", func(context.Context, *client.Delivery) error {
-		if jobs.Add(1)%20*5 < percent.Load() {
-			return failure
+		if job := jobs.Add(1); job%20*5 < percent.Load() {
+			return fmt.Errorf("%w: job %0400d", failure, job)
 		}
 		return nil
 	}, client.WithPrefetch(20), client.WithErrorFunc(func(error) {}))
