@@ -60,6 +60,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if aside := q.countAside(); aside != q.asideBytes {
 		return fmt.Errorf("queue %d: %d bytes wait or are parked, %d counted", q.id, aside, q.asideBytes)
 	}
+	if taken, snoozed := s.countTaken(q), q.countSnoozed(); taken != q.taken || snoozed != q.snoozed {
+		return fmt.Errorf("queue %d: %d taken and %d snoozed messages, %d and %d counted", q.id, taken, snoozed, q.taken, q.snoozed)
+	}
 	if n := q.countForwarded(); n != q.forwarded {
 		return fmt.Errorf("queue %d: %d forwarded letters, %d counted", q.id, n, q.forwarded)
 	}

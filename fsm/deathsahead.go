@@ -2,20 +2,23 @@ package fsm
 
 import "github.com/ferrymq/ferrymq/transport/api"
 
-// A message grows when it becomes a dead letter. Neither a hold nor pacing stops that if it is being retried
-// already, or if it follows its group without a delivery. After a bad deploy, all of these die within minutes. So
-// the leader keeps that room free in advance.
+// A message grows when it becomes a dead letter. Neither a hold nor pacing stops that if it is taken or being
+// retried already, or if it follows its group without a delivery. After a bad deploy, all of these die within
+// minutes. So the leader keeps that room free in advance.
 
 func (s *view) DeathsAhead() uint64 { return s.deathsAhead - s.usable(s.saved).ahead }
 
 // deathsAhead returns the part of s.deathsAhead that a queue has.
 func (q *queue) deathsAhead() uint64 {
-	ahead := q.groupDeathsAhead()
+	ahead := q.groupDeathsAhead() + q.taken*TakenGrowth
 	if q.settings.FailureLimit > 0 {
 		ahead += uint64(q.history.retried) * (deathBytes - moreBytes)
 	}
 	return ahead
 }
+
+// TakenGrowth is the memory that a taken message adds if it is never acked. No prefetch bounds such messages.
+const TakenGrowth = deathBytes + attemptBytes
 
 const groupDeathBytes = messageBytes + deathBytes + moreBytes
 

@@ -127,11 +127,17 @@ func (w *work) noteFailure(q *queue) {
 type Failures struct {
 	Queue         string
 	Backlog       Backlog // also of a queue at a limit of its own, which failures enlarge all the same
-	Memory        uint64  // of its dead letters, and of the histories of its messages
+	Memory        uint64  // of its dead letters and taken messages, and of the histories of its messages
 	Failed, Acked uint64  // attempts since the queue was created
 	Leased        uint64
+	Taken         uint64 // the part of Leased that takes hold
 	Remaining     uint64 // messages that are not dead
 	PacedMillis   uint32 // the interval; 0: it is not paced
+
+	// Blameless says that most of its tried messages are snoozed or taken, and have not failed. Unpacking is then
+	// what the queue adds to MessageMemory if its ready messages follow them, and the failed ones die.
+	Blameless bool
+	Unpacking uint64
 }
 
 func (s *view) Failures(queueID uint64) Failures {
@@ -142,10 +148,29 @@ func (s *view) Failures(queueID uint64) Failures {
 	b := s.backlogOf(q)
 	f := Failures{Queue: q.name, Backlog: b, Memory: b.Dead.Memory + uint64(q.history.memory) - s.usable(q.memoryCounted.saved).histories,
 		Failed: q.deliveries.failed, Acked: q.acked, Leased: uint64(q.leased.Len()), Remaining: q.messageCount() - uint64(q.parked.Len())}
+	f.Taken, f.Memory = q.taken, f.Memory+q.taken*messageBytes
+	dying := uint64(max(0, q.history.retried-int64(q.snoozed)))
+	f.Blameless = q.snoozed+q.taken > 2*dying
+	if !s.version.PacksPages() || !q.packsLetters() { // otherwise a letter is smaller than a lease
+		dying += q.taken
+	}
+	f.Unpacking = q.ready()*(messageBytes-packedBytes) + dying*deathBytes
 	if q.pace != nil {
 		f.PacedMillis = q.pace.every
 	}
 	return f
+}
+
+// snoozeCount returns 1 if a waiting message is snoozed: a worker has put it off, and it has never failed.
+func (m *message) snoozeCount() uint64 { return uint64(bitIf(m.attempts > 0 && m.failures == 0, 1)) }
+
+// countSnoozed computes h.snoozed from the messages.
+func (h *messages) countSnoozed() (n uint64) {
+	h.waiting.Scan(func(_ uint64, m message) bool {
+		n += m.snoozeCount()
+		return true
+	})
+	return n
 }
 
 // append writes the pace to a snapshot, and restorer.pace reads it.

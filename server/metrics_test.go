@@ -40,7 +40,7 @@ func TestNodeHasEveryMetricOfTheManual(t *testing.T) {
 				missing = append(missing, name)
 			}
 		}
-		assert.ElementsMatch(t, []string{"ferry_queue_held", "ferry_queue_requeue_loop"}, missing,
+		assert.ElementsMatch(t, []string{"ferry_queue_held", "ferry_queue_paced", "ferry_queue_requeue_loop"}, missing,
 			"a healthy node lacks only the metrics that the page calls absent")
 	}, time.Minute, 20*time.Millisecond)
 }

@@ -26,15 +26,15 @@ func (s *Share) HeapCapacity() int64 { return s.ownHeap.Load() }
 // SetOthersHeap records the least HeapCapacity of the other replicas, or 0.
 func (s *Share) SetOthersHeap(capacity int64) { s.othersHeap.Store(capacity) }
 
-// ForFailures limits a room, and the memory before an alarm, to the fullest heap of any replica. That is often
+// ForFailures limits a room to the fullest heap of any replica, and returns what that has left. It is often
 // a follower's, because the node of a worker also keeps its unacked messages. Holds do not use this, or the clients
 // of one node could stop the publishers of all. r.Used must include Usage.Histories. s may be nil.
-func (s *Share) ForFailures(r Room, beforeAlarm int64) (Room, int64) {
+func (s *Share) ForFailures(r Room) (Room, int64) {
 	if s == nil || !s.of.weighsOnHeap(s.Usage().Messages) {
-		return r, beforeAlarm
+		return r, plenty
 	}
 	left := min(cmp.Or(s.ownHeap.Load(), plenty), cmp.Or(s.othersHeap.Load(), plenty)) - r.Used
 	now := left + s.Usage().Ahead
 	r.Free = min(r.Free, s.of.usableHeap(now))
-	return r.LessHistories(max(0, r.Free-s.of.usableHeap(left))), min(beforeAlarm, now)
+	return r.LessHistories(max(0, r.Free-s.of.usableHeap(left))), now
 }

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"math"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -16,11 +17,12 @@ import (
 //     any replica counts like the leader's.
 //  2. Since then it has grown, and so have its dead letters and histories. Letters that are routed to another queue
 //     count once that is held too, because they then wait at their source.
-//  3. More than one attempt in ten fails.
+//  3. More than one attempt in ten fails, or pollers take ever more messages without an ack. SQS workers fail so.
 //  4. At this rate, the remaining messages of such queues would raise an alarm. Otherwise pacing would only keep
 //     healthy jobs waiting behind a few bad ones.
 //
-// The leader looks only after an entry with failures. Without them the pacing runs out.
+// The leader looks only after an entry with failures, or with takes of a queue that is not paced. So without failures
+// the pacing runs out.
 
 const (
 	paceAgain    = time.Second // the least time between two commands for a queue
@@ -45,15 +47,25 @@ type failing struct {
 	leastMemory, leastFailed uint64 // of all its messages, and of the failed ones
 	failed, acked            uint64 // its counters at the last look
 	lacking                  int64  // the acks that would outweigh its recent failures
+	mayTake                  uint64 // more taken messages count as failing
 	seen, nextCommand        int64  // by Options.Now
 
-	markMemory, markAttempts uint64 // where the measurement of growth began
-	growth                   uint64 // bytes for each attempt
-	ahead                    int64  // bytes that an attempt of each remaining message will add
+	markMemory, markAttempts uint64  // where the measurement of growth began
+	growth                   uint64  // bytes for each attempt
+	ahead                    amounts // what an attempt of each remaining message will add
 }
 
-func newFailing(f *fsm.Failures) *failing {
-	q := &failing{failed: f.Failed, acked: f.Acked, markMemory: f.Backlog.Memory, markAttempts: f.Failed + f.Acked, growth: assumedGrowth}
+// amounts has bytes for each of the two alarms. Histories count only for the heap's.
+type amounts struct{ backlog, heap int64 }
+
+func (a *amounts) add(n int64, b amounts) {
+	a.backlog += n * b.backlog
+	a.heap += n * b.heap
+}
+
+func newFailing(f *fsm.Failures, now int64) *failing {
+	q := &failing{failed: f.Failed, acked: f.Acked, mayTake: math.MaxUint64, seen: now,
+		markMemory: f.Backlog.Memory, markAttempts: attemptsOf(f), growth: assumedGrowth}
 	if f.PacedMillis != 0 { // an earlier leader has seen it grow
 		q.lacking = lackingLeast + int64(f.Leased) + lackingSpare
 	} else {
@@ -62,24 +74,46 @@ func newFailing(f *fsm.Failures) *failing {
 	return q
 }
 
+func attemptsOf(f *fsm.Failures) uint64 { return f.Failed + f.Acked + f.Taken }
+
 // estimate updates ahead. It measures the growth again whenever the queue has grown by the given bytes.
-func (q *failing) estimate(f *fsm.Failures, by uint64) {
-	memory, attempts := f.Backlog.Memory, f.Failed+f.Acked
+func (q *failing) estimate(f *fsm.Failures, by uint64, hoards bool) {
+	memory, attempts := f.Backlog.Memory, attemptsOf(f)
 	grown := memory > q.markMemory+by
 	if grown {
-		q.growth = (memory - q.markMemory) / max(1, attempts-q.markAttempts)
+		q.growth = (memory - q.markMemory) / uint64(max(1, int64(attempts-q.markAttempts)))
 	}
 	if grown || memory < q.markMemory {
 		q.markMemory, q.markAttempts = memory, attempts
 	}
-	q.ahead = int64(q.growth * f.Remaining)
+	each := q.growth
+	if hoards {
+		each += fsm.TakenGrowth
+	}
+	all := int64(each * f.Remaining)
+	q.ahead = amounts{all, all}
+	if f.Blameless {
+		q.ahead.backlog = min(all, int64(f.Unpacking))
+	}
+}
+
+// hoards reports whether pollers hold more messages than before. They may always take again what they have settled,
+// up to a batch that the room allows.
+func (q *failing) hoards(f *fsm.Failures, room budget.Room) bool {
+	more := f.Taken > q.mayTake
+	batch := uint64(max(api.MaxItems, room.Free/assumedGrowth))
+	q.mayTake = min(max(q.mayTake, f.Taken), f.Taken+batch)
+	return more
 }
 
 // grows records a look at the queue, and reports whether the rules 2 and 3 hold.
-func (q *failing) grows(f *fsm.Failures, by uint64) bool {
+func (q *failing) grows(f *fsm.Failures, by uint64, hoards bool) bool {
 	excused := lackingLeast + int64(f.Leased) // a worker may reject at once, and ack in batches
 	q.lacking += acksPerFailure*int64(f.Failed-q.failed) - int64(f.Acked-q.acked)
 	q.lacking = min(max(q.lacking, 0), excused+lackingSpare)
+	if hoards {
+		q.lacking = excused + lackingSpare
+	}
 	q.failed, q.acked = f.Failed, f.Acked
 	q.leastMemory, q.leastFailed = min(q.leastMemory, f.Backlog.Memory), min(q.leastFailed, f.Memory)
 	return q.lacking > excused && f.Backlog.Memory > q.leastMemory+by && f.Memory > q.leastFailed+by
@@ -89,7 +123,7 @@ func (q *failing) grows(f *fsm.Failures, by uint64) bool {
 type pacer struct {
 	limit  int64 // Options.BacklogLimit
 	queues map[uint64]*failing
-	ahead  int64 // the sum over queues
+	ahead  amounts // the sum over queues
 	swept  int64
 }
 
@@ -100,7 +134,7 @@ func nearly(room budget.Room) budget.Room {
 }
 
 // look returns the interval for a command that a queue needs now, or 0. spare is the memory left before an alarm.
-func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare, now int64) uint32 {
+func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare amounts, now int64) uint32 {
 	size, idle := int64(f.Backlog.Memory), int64(f.Backlog.Dead.Memory)
 	if !room.Holds(size, idle, budget.Producer) && (f.PacedMillis == 0 || !nearly(room).Holds(size, idle, budget.Producer)) {
 		return 0
@@ -117,22 +151,27 @@ func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare, now in
 	}
 	q := p.queues[id]
 	if q == nil {
-		q = newFailing(f)
+		q = newFailing(f, now)
 		p.queues[id] = q
+	}
+	hoards := q.hoards(f, room)
+	if f.PacedMillis == 0 && !hoards && f.Failed == q.failed { // a healthy take
+		return 0
 	}
 	if f.PacedMillis == 0 && now-q.seen > int64(forgiveAfter) {
 		q.lacking = 0
 	}
 	q.seen = now
 	step := uint64(room.Reserve / growthPart)
-	p.ahead -= q.ahead
-	fails := q.grows(f, step)
-	q.estimate(f, step)
+	p.ahead.add(-1, q.ahead)
+	fails := q.grows(f, step, hoards)
+	q.estimate(f, step, hoards)
 	if !fails {
-		q.ahead = 0
+		q.ahead = amounts{}
 	}
-	p.ahead += q.ahead
-	if !fails || p.ahead < spare-room.Reserve/2 || now < q.nextCommand {
+	p.ahead.add(1, q.ahead)
+	fits := p.ahead.backlog < spare.backlog-room.Reserve/2 && p.ahead.heap < spare.heap-room.Reserve/2
+	if !fails || fits || now < q.nextCommand {
 		return 0
 	}
 	q.nextCommand = now + int64(paceAgain)
@@ -144,19 +183,19 @@ func (p *pacer) sweep(now int64) {
 	p.swept = now
 	for id, q := range p.queues {
 		if now-q.seen > int64(failingFor) {
-			p.ahead -= q.ahead
+			p.ahead.add(-1, q.ahead)
 			delete(p.queues, id)
 		}
 	}
 }
 
-// paceFailing looks at the queues in which an entry had failures. It does so during an alarm too.
+// paceFailing looks at the queues in which an entry had failures or takes. It does so during an alarm too.
 func (d *Dispatcher) paceFailing(queues []uint64) {
 	if len(queues) == 0 {
 		return
 	}
 	r, _ := d.rooms()
-	room, spare := d.share().ForFailures(r.memory, r.spare)
+	room, heap := d.share().ForFailures(r.memory)
 	if !nearly(room).Tight() {
 		return
 	}
@@ -168,7 +207,7 @@ func (d *Dispatcher) paceFailing(queues []uint64) {
 	})
 	for i, id := range queues {
 		f := &all[i]
-		millis := d.pacer.look(id, f, room, spare, d.node.o.Now())
+		millis := d.pacer.look(id, f, room, amounts{r.spare, heap}, d.node.o.Now())
 		if millis == 0 {
 			continue
 		}

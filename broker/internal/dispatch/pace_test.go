@@ -46,7 +46,7 @@ func TestOnlyAHeldQueueThatGrowsByFailuresIsPaced(t *testing.T) {
 					continue
 				}
 				f.Failed, f.Memory, f.Backlog.Memory = f.Failed+1, f.Memory+c.kept, f.Backlog.Memory+c.kept
-				got = p.look(1, &f, budget.MemoryRoom(pacedLimit, c.used+1<<10), 0, i*int64(time.Millisecond))
+				got = p.look(1, &f, budget.MemoryRoom(pacedLimit, c.used+1<<10), amounts{}, i*int64(time.Millisecond))
 			}
 			require.Equal(t, c.wantMillis, got)
 			if got != 0 {
@@ -60,20 +60,20 @@ func TestANewLeaderProlongsAPacingUntilAcksOutweighTheFailures(t *testing.T) {
 	p, room := pacer{queues: map[uint64]*failing{}}, budget.MemoryRoom(pacedLimit, pacedLimit+1<<20)
 	f := fsm.Failures{Memory: pacedLimit, Failed: 300_000, PacedMillis: 100}
 	f.Backlog.Memory = pacedLimit
-	require.NotZero(t, p.look(1, &f, room, 0, 0))
-	require.Zero(t, p.look(1, &f, room, 0, int64(paceAgain/2)))
-	require.NotZero(t, p.look(1, &f, room, 0, int64(paceAgain)))
+	require.NotZero(t, p.look(1, &f, room, amounts{}, 0))
+	require.Zero(t, p.look(1, &f, room, amounts{}, int64(paceAgain/2)))
+	require.NotZero(t, p.look(1, &f, room, amounts{}, int64(paceAgain)))
 	f.Failed, f.Acked = f.Failed+10, 190
-	require.Zero(t, p.look(1, &f, room, 0, int64(2*paceAgain)))
+	require.Zero(t, p.look(1, &f, room, amounts{}, int64(2*paceAgain)))
 }
 
 func TestPacingOutlastsADipOfTheHeap(t *testing.T) {
 	p, room := pacer{queues: map[uint64]*failing{}}, budget.MemoryRoom(pacedLimit, pacedLimit*7/8)
 	f := fsm.Failures{Memory: pacedLimit / 12, Remaining: 100_000, PacedMillis: 100}
 	f.Backlog.Memory = f.Memory
-	require.NotZero(t, p.look(1, &f, room, room.Free, 0))
+	require.NotZero(t, p.look(1, &f, room, amounts{room.Free, room.Free}, 0))
 	room = budget.MemoryRoom(pacedLimit, pacedLimit/2)
-	require.Zero(t, p.look(1, &f, room, room.Free, int64(paceAgain)), "a neighbour has drained")
+	require.Zero(t, p.look(1, &f, room, amounts{room.Free, room.Free}, int64(paceAgain)), "a neighbour has drained")
 }
 
 func TestQueuesArePacedOnlyIfTheirRemainingFailuresDoNotFit(t *testing.T) {
@@ -84,7 +84,7 @@ func TestQueuesArePacedOnlyIfTheirRemainingFailuresDoNotFit(t *testing.T) {
 			f.Failed, f.Memory, f.Backlog.Memory = f.Failed+1, f.Memory+350, f.Backlog.Memory+350
 			for id := range queues {
 				spare -= 350
-				paced = paced || p.look(uint64(id), &f, room, spare, 0) != 0
+				paced = paced || p.look(uint64(id), &f, room, amounts{spare, spare}, 0) != 0
 			}
 		}
 		require.Equal(t, want, paced, "%d queues", queues)

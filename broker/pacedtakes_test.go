@@ -1,0 +1,118 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// withPolledJobs runs a test with jobs in the queue q. The memory has room for about 17,000 leases.
+func withPolledJobs(t *testing.T, jobs int, test func(t *testing.T, s *takeStage)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) { o.BacklogLimit = 2 << 20 })}
+		s.near, s.far = s.dial(s.a), s.dial(s.b)
+		for _, name := range []string{"q", "neighbour"} {
+			err := s.near.CreateQueue(t.Context(), name, client.QueueSettings{FailureLimit: 3})
+			require.NoError(t, err)
+		}
+		_, err := s.near.PublishBatch(t.Context(), "q", make([]client.Message, jobs))
+		require.NoError(t, err)
+		test(t, s)
+	})
+}
+
+// pollFor takes the jobs of q for a time, and acks them whenever it holds a batch. With a batch of 0 it acks none.
+func (s *takeStage) pollFor(d, lease time.Duration, batch int) {
+	var held []client.Settlement
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		taken, err := s.near.Take(s.t.Context(), "q", client.TakeOptions{Max: 50, Wait: 5 * time.Second, Lease: lease})
+		require.NoError(s.t, err)
+		require.Empty(s.t, s.a.Alarms(0))
+		for i := range taken {
+			held = append(held, taken[i].Handle.Ack())
+		}
+		if batch > 0 && len(held) >= batch {
+			for some := range slices.Chunk(held, api.MaxItems) {
+				errs, err := s.near.Settle(s.t.Context(), some...)
+				require.NoError(s.t, errors.Join(append(errs, err)...))
+			}
+			held = nil
+		}
+	}
+}
+
+func TestPollersThatNeverAckRaiseNoAlarmIn20Minutes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	for _, lease := range []time.Duration{3 * time.Minute, time.Hour} {
+		withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
+			paced := func() float64 { return gathered(t, s.a.QueueMetrics())["ferry_queue_paced q"] }
+			s.pollFor(8*time.Second, lease, 0)
+			require.EqualValues(t, 1, paced())
+			for range 20 {
+				s.pollFor(time.Minute, lease, 0)
+				_, err := s.near.Publish(t.Context(), "neighbour", client.Message{})
+				require.NoError(t, err)
+			}
+			time.Sleep(4 * time.Minute)
+			require.Zero(t, paced())
+		})
+	}
+}
+
+func TestARepairedPollerThatAcksInBatchesGetsFullSpeed(t *testing.T) {
+	withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
+		s.pollFor(8*time.Second, time.Minute, 0)
+		require.Contains(t, s.reasons("q"), api.ExplainPaced)
+		s.pollFor(100*time.Second, time.Hour, 1000)
+		require.Zero(t, s.queue().Ready)
+	})
+}
+
+func TestHealthyPollersAreNotPaced(t *testing.T) {
+	for name, c := range map[string]struct{ jobs, batch int }{
+		"they hold all jobs, which fit":    {12_000, 12_000},
+		"they ack batches of a held queue": {170_000, 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
+				s.pollFor(3*time.Second, time.Hour, c.batch)
+				require.GreaterOrEqual(t, s.queue().Acked, uint64(12_000))
+			})
+		})
+	}
+}
+
+func TestJobsThatArePutOffArePacedOnlyIfTheyDoNotFit(t *testing.T) {
+	for name, c := range map[string]struct {
+		jobs    int
+		failure error
+		paced   bool
+	}{
+		"put off":  {15_000, client.Downstream(errBadDeploy), false},
+		"too many": {30_000, client.Downstream(errBadDeploy), true},
+		"retried":  {15_000, errBadDeploy, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
+				_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
+					return client.RetryAfter(time.Hour, c.failure)
+				}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))
+				require.NoError(t, err)
+				time.Sleep(5 * time.Second)
+				require.Equal(t, c.paced, s.queue().Ready > 0)
+				require.Empty(t, s.a.Alarms(0))
+			})
+		})
+	}
+}
