@@ -89,7 +89,11 @@ func TestTheAdvisedCommandsFreeThePublishersOfAHeldQueue(t *testing.T) {
 			if testing.Short() && title != "protect" {
 				t.Skip("long")
 			}
-			n := amqptest.Start(t, littleMemory...)
+			flags := littleMemory
+			if c.command == ".dlq" { // later versions need a million overflowed messages for a hold
+				flags = append([]string{"--machine-version", "8"}, flags...)
+			}
+			n := amqptest.Start(t, flags...)
 			run := func(args ...string) string {
 				r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL}, "", args...)
 				require.Equal(t, ExitOK, r.code, r.err)
