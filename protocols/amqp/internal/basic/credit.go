@@ -19,9 +19,10 @@ const (
 	idleCredit  = 1024
 	reviewAfter = 5 * time.Second
 	// fullSpeedCredit is enough for any rate. A consumer has shown that it needs more once it has used up its
-	// credit, and has settled nothing for stalledAfter.
+	// credit, and has settled nothing for stalledAfter, or less than one part in movingPart of it in reviewAfter.
 	fullSpeedCredit = 4096
 	stalledAfter    = time.Second
+	movingPart      = 4
 
 	// The credit of a session grows up to these sums, so that some is left for new consumers.
 	shareWithoutPrefetch = api.MaxSessionCredit / 2
@@ -118,6 +119,8 @@ type credit struct {
 	held      int           // messages that were received, and whose settles are not answered
 	peak      int           // of held, since the last review
 	settledAt time.Time     // when the last settle was answered
+	fullSince time.Time     // when it used up fullSpeedCredit or more; valid while toMove is above 0
+	toMove    int           // settles that will show that its messages move
 	written   int           // bytes of the unacked messages that the socket has taken
 	changing  chan struct{} // closed when granted has followed wanted; nil if it has
 	refused   bool          // the last change has failed; the review tries again
@@ -228,6 +231,7 @@ func (c *credit) settled() {
 	defer c.mu.Unlock()
 	c.held--
 	c.settledAt = time.Now()
+	c.toMove = max(0, c.toMove-1)
 	if c.ended {
 		c.giveBack()
 	}
@@ -285,8 +289,13 @@ func (c *credit) plan() {
 	case c.held >= have:
 		goal, share, quarters := c.nextStep()
 		// Messages that move take up to twice unackedBytes, which could raise the alarm of a nearly full node.
-		if c.limit == 0 && goal > fullSpeedCredit && time.Since(c.settledAt) < stalledAfter {
-			quarters = quartersUnused
+		if c.limit == 0 && goal > fullSpeedCredit {
+			if c.toMove == 0 {
+				c.fullSince, c.toMove = time.Now(), have/movingPart
+			}
+			if time.Since(c.settledAt) < stalledAfter && time.Since(c.fullSince) < reviewAfter {
+				quarters = quartersUnused
+			}
 		}
 		c.grow(c.pool.take(goal-c.reserved, share), quarters)
 		c.wanted.messages = min(goal, c.reserved)

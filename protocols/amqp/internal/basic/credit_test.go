@@ -262,3 +262,23 @@ func TestOnlyALargeSettleWaitsForTheLowerCredit(t *testing.T) {
 		require.Equal(t, maxWindow, l.first().bytes)
 	})
 }
+
+// Celery holds tasks until their countdowns end, and acks a few of them all the time.
+func TestOnlyAConsumerWhoseMessagesMostlyRestGetsScarceMemory(t *testing.T) {
+	for perSecond, want := range map[int]int{10: 16384, 300: 16384, 500: 8192, 20000: 8192} {
+		synctest.Test(t, func(t *testing.T) {
+			pool := &budget.New(budget.Options{Memory: 128 << 20}).Connections
+			l := startWithMemory(t, &creditPool{}, pool.Open(nil), 0)
+			time.Sleep(time.Minute) // an idle time proves nothing
+			l.received(1)
+			l.settle(1)
+			require.Equal(t, 8192, l.fill())
+			for range 120 {
+				time.Sleep(100 * time.Millisecond)
+				l.settle(perSecond / 10)
+				l.received(perSecond / 10)
+			}
+			require.Equal(t, want, l.now().messages, "%d acks a second", perSecond)
+		})
+	}
+}
