@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,5 +98,17 @@ func TestWarningsNameTheMissingBindingToUsersWithARightOnIt(t *testing.T) {
 		s.bindTo("amq.direct", key, "failed")
 		time.Sleep(5 * time.Second)
 		require.NoError(t, s.send(s.far, "orders"))
+	})
+}
+
+func TestAHeldTargetIsAdvisedARedriveBeforeAnyLoss(t *testing.T) {
+	tightTest(t, []string{"failed"}, func(t *testing.T, s *tightStage) {
+		s.declare("orders", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "failed"})
+		s.fillWithRejects("orders")
+		require.Error(t, s.send(s.far, "failed"))
+		before, after, found := strings.Cut(s.reasons("failed")[api.ExplainHeld], "ferry dlq redrive failed --forwarded --all")
+		require.True(t, found, before)
+		require.NotRegexp(t, "deletes|lost", before)
+		require.Contains(t, after, "queue purge failed")
 	})
 }

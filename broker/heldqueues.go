@@ -46,8 +46,9 @@ func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
 	sh.group.View(func(s fsm.View) {
 		all = slices.DeleteFunc(all, func(h dispatch.HeldQueue) bool {
 			now := s.Backlog(h.ID)
+			keepsIDs := h.ForIDs && now.IDs > h.Backlog.IDs/8*7
 			onDisk, inMemory := backlogUses(now, disk, memory)
-			return (!onDisk.High() && !inMemory.High() && now.LeakOf == 0 && s.Failures(h.ID).PacedMillis == 0) || !strings.HasPrefix(h.Name, prefix)
+			return (!onDisk.High() && !inMemory.High() && !keepsIDs && now.LeakOf == 0 && s.Failures(h.ID).PacedMillis == 0) || !strings.HasPrefix(h.Name, prefix)
 		})
 	})
 	return all[:min(len(all), most)]
@@ -67,6 +68,7 @@ func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
 				break
 			}
 		}
+		all = withIDOwner(all, rep.shard)
 	}
 	return all
 }
@@ -216,6 +218,9 @@ func (r *heldReport) resource() (name, more string) {
 }
 
 func (r *heldReport) detail() string {
+	if r.ForIDs {
+		return "Its " + api.Count(r.queue.DedupIDs, "deduplication ID") + " are too many for the memory that is left." + r.pacedDetail()
+	}
 	resource, _ := r.resource()
 	if n := r.Backlog.LeakOf; n > 0 {
 		return fmt.Sprintf("It seems leaked, and %s is short. It has no consumer, and its creator has %d queues in its vhost.", resource, n)
@@ -233,6 +238,9 @@ func (r *heldReport) detail() string {
 func (r *heldReport) remedies() (all []api.Remedy) {
 	if r.pacedMillis != 0 {
 		return r.pacedRemedies()
+	}
+	if r.ForIDs {
+		return r.idRemedies()
 	}
 	_, more := r.resource()
 	if r.Backlog.LeakOf > 0 {
@@ -263,6 +271,10 @@ func (r *heldReport) remedies() (all []api.Remedy) {
 		all = append(all, r.offer("Resume the queue, or "+more+".", remedy.Ferry("queue resume", r.Name), ""))
 	default:
 		all = append(all, r.offer("Start or add consumers, or "+more+".", consumers, ""))
+	}
+	if n := r.queue.ForwardedLetters; n > 0 {
+		all = append(all, r.offer("It holds "+api.Count(n, "dead letter")+" of other queues. Redrive them, if the consumers there can process them now.",
+			remedy.Ferry("dlq redrive", r.Name).Flag("--forwarded").Flag("--all"), ""))
 	}
 	return append(all, r.lengthLimit(), r.offer("Or give up its backlog.", remedy.Ferry("queue purge", r.Name), ""))
 }

@@ -28,6 +28,10 @@ type Backlog struct {
 	Dead    Size // the part of its dead letters, also of the parked ones
 	Delayed Size // the part that waits for a delay or a retry
 
+	// IDs is the memory of its deduplication IDs, if it stores new ones. It is no part of Size, because no
+	// worker can free it, and only the heap limits it.
+	IDs uint64
+
 	Replaces bool // each new message replaces an old one, so the backlog grows only if they get larger
 
 	// LeakOf is the number of queues in the share of an empty queue that seems leaked, and otherwise 0.
@@ -51,6 +55,7 @@ type HeldQueue struct {
 	Name    string
 	Cause   api.Cause // api.CauseNone: no queue is held
 	Backlog Backlog   // with its dead letters
+	ForIDs  bool      // its deduplication IDs alone would hold it
 }
 
 // Client is the session of a publisher or a worker.
@@ -117,12 +122,22 @@ func (s *view) growing(q *queue, b Backlog) Backlog {
 	return b
 }
 
+// growingIDs returns Backlog.IDs. A length limit does not bound them.
+func (q *queue) growingIDs() uint64 {
+	if q.settings.DedupMs == 0 {
+		return 0
+	}
+	return uint64(q.window.len()) * idBytes
+}
+
 func (s *view) Backlog(queueID uint64) Backlog {
 	q, ok := s.queues.Get(queueID)
 	if !ok {
 		return Backlog{}
 	}
-	return s.growing(q, s.backlogOf(q))
+	b := s.growing(q, s.backlogOf(q))
+	b.IDs = q.growingIDs()
+	return b
 }
 
 // largestHeld returns the largest of some queues that is held. size returns the backlog by which a queue is judged.
@@ -133,12 +148,17 @@ func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Bac
 			continue
 		}
 		cause := rule(s.growing(q, size(q)))
+		ids := q.growingIDs()
+		forIDs := cause != api.CauseDisk && ids > 0 && rule(Backlog{IDs: ids}) != api.CauseNone
+		if forIDs {
+			cause = api.CauseMemory
+		}
 		if cause == api.CauseNone {
 			continue
 		}
 		if b := s.backlogOf(q); b.Bytes > held.Backlog.Bytes || held.Cause == api.CauseNone {
-			b.LeakOf = s.shares.leakOf(q)
-			held = HeldQueue{ID: id, Name: q.name, Cause: cause, Backlog: b}
+			b.LeakOf, b.IDs = s.shares.leakOf(q), ids
+			held = HeldQueue{ID: id, Name: q.name, Cause: cause, Backlog: b, ForIDs: forIDs}
 		}
 	}
 	return held

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -118,4 +120,22 @@ func TestTraceHeadersAreNoContent(t *testing.T) {
 	publish(api.CodeConflict, "new", 9, "h", "1", "traceparent", "a", "z", "3")
 	publish(api.CodeConflict, "new", 9, "h", "1", "traceparents", "a", "z", "2")
 	publish(api.CodeConflict, "new", 8, "h", "1", "traceparent", "a", "z", "2")
+}
+
+func TestMemoryOfADeduplicationID(t *testing.T) {
+	const ids = 50_000
+	d := newDriver(t)
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: ids}})
+	before := heap()
+	to := &target{queue: d.s.queueNamed("q")}
+	for i := range ids {
+		d.s.storeID(to, &newID{dedupEntry: dedupEntry{id: hashOf(fmt.Append(nil, i)), due: int64(1 + i/1000)}})
+	}
+	between := heap()
+	restored := copyOf(t, d.s)
+	each, eachRestored := (between-before)/ids, (heap()-between)/ids
+	t.Logf("an ID takes %d bytes, and %d after a restore", each, eachRestored)
+	require.InEpsilon(t, idBytes, each, 0.15) // the nodes of the tree fill and split in waves
+	require.InEpsilon(t, idBytes, eachRestored, 0.1)
+	require.Equal(t, d.s.Hash(), restored.Hash())
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -315,11 +314,9 @@ func (x *restorer) dedupEntry(c *wire.Cursor) error {
 		*at = newDedupWindow()
 	}
 	w := *at
-	if last, ok := w.ids.Max(); (ok && bytes.Compare(last.id[:], y.id[:]) >= 0) || y.due <= 0 {
+	if y.due <= 0 || !x.ids.add(w, y) {
 		return fmt.Errorf("message id of %d out of order, or without end", ownerID)
 	}
-	w.ids.Set(y)
-	w.due.Set(y)
 	if w.armedAt == 0 || y.due < w.armedAt { // armedAt is the time of the timer, 0 without one
 		x.s.timers.move(timerDedup, ownerID, &w.armedAt, y.due)
 	}

@@ -44,6 +44,7 @@ type Budget struct {
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
 	heapShort, heapHigh, heapFull atomic.Bool
+	heapLeft                      atomic.Int64 // see Share.HeapLeft
 }
 
 // Options are the limits of a node.

@@ -204,5 +204,13 @@ func (s *Share) BeforeAlarm(limit, used int64) int64 {
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
 func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
 
+// HeapLeft returns how far a short heap is from the alarm that stops all shards. Any other has plenty. s may be nil.
+func (s *Share) HeapLeft() int64 {
+	if !s.HeapShort() {
+		return plenty
+	}
+	return s.of.heapLeft.Load()
+}
+
 // weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
 func (b *Budget) weighsOnHeap(messages int64) bool { return b.Memory > 0 && messages >= b.Memory/16 }

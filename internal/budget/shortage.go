@@ -172,6 +172,11 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		room := b.Connections.Used() + max(0, free) + b.Memory/latePart
 		b.Connections.setLimit(min(room+room/7, most)) // a pool keeps its last eighth back
 	}
+	stopsAll := limit - limit/4
+	if b.Replicas() > 1 {
+		stopsAll = limit - limit/8
+	}
+	b.heapLeft.Store(max(0, stopsAll-live))
 	hold(&b.heapShort, limit-limit/4-limit/16)
 	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
 	return full || (high && b.Replicas() <= 1)

@@ -225,6 +225,7 @@ type HeldQueue struct {
 	// Added later:
 
 	Cause Cause // CauseDisk or CauseMemory; CauseNone from release 0.7.0
+	Topic bool  // Name is a topic, whose deduplication IDs have raised the memory alarm
 }
 
 // Remedy is one way to solve a problem.

@@ -29,6 +29,9 @@ const (
 	heldLogged = 16          // of them in the log
 
 	crowdedPart = 8 // see HeldQueue.CrowdedOut
+
+	idsPart  = 4 // a queue leaves this part of the memory of its deduplication IDs free in a short heap
+	idsLeast = 4 // reserves, which is a sixteenth of the node: fewer IDs are not the reason for a full heap
 )
 
 // rooms has the room of a group at one moment.
@@ -36,6 +39,12 @@ type rooms struct {
 	disk, memory budget.Room
 	spare        int64 // the memory that messages can still take before an alarm
 	heapShort    bool  // a queue needs more memory from its first message on, beside that of the message
+	heapLeft     int64 // see Share.HeapLeft
+}
+
+// blamesIDs reports whether deduplication IDs with so much memory are a main reason for a full heap.
+func (r rooms) blamesIDs(memory uint64) bool {
+	return int64(memory) > max(idsLeast*r.memory.Reserve, r.memory.Used)
 }
 
 // rule returns which queues are held for a kind of publisher.
@@ -52,6 +61,8 @@ func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 		case r.disk.Holds(int64(b.Bytes), int64(idle.Bytes), who), r.disk.HoldsLeak(b.LeakOf):
 			return api.CauseDisk
 		case r.memory.Holds(int64(b.Memory), int64(idle.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
+			return api.CauseMemory
+		case r.blamesIDs(b.IDs) && r.heapLeft < int64(b.IDs/idsPart):
 			return api.CauseMemory
 		}
 		return api.CauseNone
@@ -83,6 +94,7 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), alone)
 	r.memory.Used += d.overhead.histories // the backlogs of queues include them
 	r.heapShort, r.spare = share.HeapShort(), share.BeforeAlarm(d.node.o.BacklogLimit, used)
+	r.heapLeft = share.HeapLeft()
 	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort) && d.alarms() == 0
 }
 
@@ -159,6 +171,9 @@ func heldText(q fsm.HeldQueue) string {
 	if q.Cause == api.CauseMemory {
 		resource = "memory"
 	}
+	if q.ForIDs {
+		return fmt.Sprintf("queue %s is held, because its deduplication IDs take too much memory: wait until some expire, or see ferry explain", q.Name)
+	}
 	if n := q.Backlog.LeakOf; n > 0 {
 		return fmt.Sprintf("queue %s is held, because %s is short, and it is an unused one among %d queues: consume it, or see ferry explain", q.Name, resource, n)
 	}
@@ -229,7 +244,9 @@ func (h *heldQueues) note(held fsm.HeldQueue, colleague bool, now int64) (logs b
 func (d *Dispatcher) noteHeld(s fsm.View, q fsm.HeldQueue, colleague bool) {
 	if d.held.note(q, colleague, d.node.o.Now()) {
 		advice := "consume it, or see ferry explain"
-		if q.Backlog.MostlyDead(q.Cause) {
+		if q.ForIDs {
+			advice = "its deduplication IDs fill the memory, see ferry explain"
+		} else if q.Backlog.MostlyDead(q.Cause) {
 			advice = d.o.LetterAdvice(s, q.Name)
 		}
 		d.node.o.Logger.Warn("a queue is held, and its publishers wait: "+advice,
@@ -271,4 +288,18 @@ func (d *Dispatcher) Held() []HeldQueue {
 		all[i].CrowdedOut = all[i].Cause == largest.Cause && all[i].Backlog.Bytes < largest.Backlog.Bytes/crowdedPart
 	}
 	return all
+}
+
+// IDsBehindAlarm returns the largest owner of deduplication IDs and the memory of all IDs, if they are a main
+// reason for this leader's memory alarm. Otherwise the memory is 0.
+func (d *Dispatcher) IDsBehindAlarm() (owner fsm.IDOwner, memory uint64) {
+	status := d.Status()
+	if status.Route != Leads || status.Alarms&AlarmMemory == 0 {
+		return owner, 0
+	}
+	d.group.View(func(s fsm.View) { owner, memory = s.LargestIDOwner() })
+	if r, _ := d.rooms(); !r.blamesIDs(memory) || int64(memory) < status.BodyBytes {
+		return owner, 0
+	}
+	return owner, memory
 }

@@ -30,7 +30,7 @@ func OfCluster(c status.Cluster) (all []Finding) {
 		}
 		title := visible.Lines(p.Title)
 		f := Finding{Harm: harmOf[p.Severity], Key: p.Kind + " " + p.Shard + p.ServerID, Title: strings.ToUpper(title[:1]) + title[1:],
-			Detail: visible.Lines(p.Detail), Remedy: p.Remedy, Command: cmp.Or(p.Command, remedy.Ferry("cluster status")), Link: clusterPage}
+			Detail: visible.Lines(p.Detail), Remedy: p.Remedy, Remedies: p.Remedies, Command: cmp.Or(p.Command, remedy.Ferry("cluster status")), Link: clusterPage}
 		if what, ofShard := strings.CutPrefix(title, "shard "+p.Shard); ofShard {
 			if !strings.HasPrefix(what, ":") {
 				what = ": each" + what
@@ -49,7 +49,7 @@ var held = kind{api.ExplainHeld, "queues are held, so their publishers wait"}
 func heldQueues(c status.Cluster) (all []Finding) {
 	for _, g := range c.Groups {
 		for _, h := range g.Held {
-			if h.Name != api.HiddenName {
+			if h.Name != api.HiddenName && !h.Topic {
 				f := about(status.Queue{QueueInfo: &client.QueueInfo{Name: h.Name, AMQPName: h.AMQPName}}, Blocked, held, 0)
 				f.Title, f.Detail, f.Remedies = f.subject+" is held, so its publishers wait", h.Detail, h.Remedies
 				all = append(all, f)

@@ -289,6 +289,8 @@ func heldProblems(s Shard) (all []Problem) {
 			Title: "queue " + vhost.Title(h.Name, h.AMQPName) + " is held, so its publishers wait"}
 		if h.Name == api.HiddenName {
 			p.Title, p.Remedy = "a queue that you may not see is held, so its publishers wait", "Ask an administrator, who sees its name."
+		} else if h.Topic {
+			p.Queue, p.Title = "", "topic "+h.Name+" has too many deduplication IDs"
 		} else if i >= heldInFull {
 			p.Remedies, p.Remedy, p.Command = nil, "This command prints its remedies.", remedy.Ferry("explain", h.Name)
 		}

@@ -118,4 +118,11 @@ func testPurgeAndConflict(t *testing.T, r *shardRig) {
 	}
 	require.Contains(t, r.ok("queue purge many"), " 1 message")
 	require.Regexp(t, " 5,?000 messages", r.ok("queue purge many --taken"))
+
+	again := client.Message{DedupID: "x", Body: []byte("two")}
+	_, err = conn.Publish(ctx, "many", again)
+	require.ErrorIs(t, err, client.ErrConflict)
+	r.ok("queue purge many --dedup-ids")
+	_, err = conn.Publish(ctx, "many", again)
+	require.NoError(t, err)
 }

@@ -304,10 +304,13 @@ func (a *app) queuePurge() *cobra.Command {
 		Short: "Delete the messages of a queue, except for leased ones",
 	}
 	taken := c.Flags().Bool("taken", false, "also delete the messages that were taken, as by HTTP and SQS clients")
+	ids := c.Flags().Bool("dedup-ids", false, "like --taken, and also forget the deduplication IDs, which lets duplicates through")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			purge := conn.PurgeQueue
-			if *taken {
+			if *ids {
+				purge = conn.PurgeQueueAndDedupIDs
+			} else if *taken {
 				purge = conn.PurgeQueueAndTaken
 			}
 			n, err := purge(ctx, args[0])

@@ -100,7 +100,7 @@ func nodesOf(info client.ClusterInfo) []view.TopNode {
 // problemsOf returns the alarms of the leaders and their largest held queues, which explain why nothing is published.
 func problemsOf(info client.ClusterInfo) (problems []string) {
 	for _, g := range info.Groups {
-		if len(g.Held) > 0 {
+		if len(g.Held) > 0 && !g.Held[0].Topic {
 			problems = append(problems, "Queue "+visible.Line(vhost.Title(g.Held[0].Name, g.Held[0].AMQPName))+" is held. See `ferry cluster status`.")
 		}
 		who := "The cluster"

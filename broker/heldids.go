@@ -1,0 +1,45 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Deduplication IDs outlive their messages, so they can fill the memory while all queues are empty. This file has
+// the advice for their owner.
+
+var waitForIDs = api.Remedy{Text: "Wait until IDs expire, or raise --memory-limit on all nodes. " +
+	"A plain purge keeps the IDs, and a shorter window applies only to new ones."}
+
+func (r *heldReport) idRemedies() []api.Remedy {
+	return []api.Remedy{waitForIDs,
+		r.offer("Or give up its IDs and its messages.", remedy.Ferry("queue purge", r.queue.Name).Flag("--dedup-ids"), "")}
+}
+
+// withIDOwner puts the largest owner of IDs before the held queues, if IDs have raised the memory alarm. No hold
+// prevents that if they belong to topics, or to many queues.
+func withIDOwner(held []api.HeldQueue, sh *shard) []api.HeldQueue {
+	owner, memory := sh.dispatcher.IDsBehindAlarm()
+	if memory == 0 {
+		return held
+	}
+	h := api.HeldQueue{Name: owner.Name, Topic: owner.Topic, Cause: api.CauseMemory, Remedies: []api.Remedy{waitForIDs},
+		Detail: fmt.Sprintf("It has %s, the most in its shard. All IDs there take about %s of memory.",
+			api.Count(owner.IDs, "deduplication ID"), bytesize.Bytes(memory).Rounded())}
+	if !owner.Topic {
+		var r heldReport
+		var exists bool
+		sh.group.View(func(s fsm.View) { r.queue, exists = s.Queue(owner.Name) })
+		if !exists {
+			return held
+		}
+		h.AMQPName, h.Remedies = r.queue.AMQPName, r.idRemedies()
+	}
+	held = slices.DeleteFunc(held, func(x api.HeldQueue) bool { return x.Name == h.Name })
+	return slices.Insert(held[:min(len(held), heldListed-1)], 0, h)
+}

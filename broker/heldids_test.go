@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var remembering = client.QueueSettings{Dedup: 30 * time.Second, DedupCapacity: 1000}
+
+// idsTest runs a test on a node of 160,000 bytes, whose alarm begins at 120,000. heap sets its live data.
+func idsTest(t *testing.T, replicas uint32, test func(t *testing.T, s *takeStage, heap func(live int64))) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		for group := range replicas {
+			share := s.a.o.Budget.NewShare(group, false, budget.Sizes{})
+			share.Join()
+		}
+		s.declare("payments", remembering, client.QueueOptions{})
+		s.declare("other", remembering, client.QueueOptions{})
+		s.publishIDs("other", 10)
+		test(t, s, func(live int64) { s.a.monitor.heapFull.Store(s.a.o.Budget.NoteHeap(live, 160_000)) })
+	}, func(o *Options) { o.BacklogLimit = 80_000 })
+}
+
+func (s *takeStage) publishIDs(to string, n int) {
+	for i := range n {
+		_, err := s.near.Publish(s.t.Context(), to, client.Message{Subject: "s", DedupID: fmt.Sprint(i)})
+		require.NoError(s.t, err)
+	}
+}
+
+func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
+	for replicas, alarm := range map[uint32]int64{1: 120_000, 2: 140_000} {
+		idsTest(t, replicas, func(t *testing.T, s *takeStage, heap func(int64)) {
+			send := func(queue string) error {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				_, err := s.far.Publish(ctx, queue, client.Message{DedupID: time.Now().String()})
+				return err
+			}
+			s.publishIDs("payments", 200)
+			heap(alarm - 9000)
+			require.NoError(t, send("payments"))
+			_, err := s.near.PurgeQueue(t.Context(), "payments")
+			require.NoError(t, err)
+
+			heap(alarm - 100)
+			require.ErrorContains(t, send("payments"), "queue payments is held, because its deduplication IDs")
+			require.NoError(t, send("other"))
+			for _, text := range []string{fmt.Sprint(s.a.HeldQueues(0)), s.reasons("payments")[api.ExplainHeld]} {
+				require.Regexp(t, "(?s)201 deduplication IDs.*Wait .*--memory-limit.*queue purge payments --dedup-ids", text)
+				require.Regexp(t, "permanently deletes.*duplicates", text)
+			}
+
+			time.Sleep(remembering.Dedup + time.Second)
+			require.NoError(t, send("payments"))
+			require.Empty(t, s.a.HeldQueues(0))
+		})
+	}
+}
+
+func TestTheMemoryAlarmNamesTheLargestOwnerOfIDs(t *testing.T) {
+	idsTest(t, 1, func(t *testing.T, s *takeStage, heap func(int64)) {
+		duringAlarm := func() string {
+			require.Empty(t, s.a.HeldQueues(0))
+			heap(130_000)
+			defer heap(0)
+			return fmt.Sprintf("%+v", s.a.HeldQueues(0))
+		}
+		require.Equal(t, "[]", duringAlarm(), "a few IDs are not the cause")
+		s.publishIDs("other", 50)
+		s.publishIDs("payments", 60)
+		require.Regexp(t, "Name:payments .* 60 deduplication IDs.*Wait .*--dedup-ids", duringAlarm())
+
+		require.NoError(t, s.near.CreateTopic(t.Context(), "news", client.TopicSettings{Dedup: time.Hour, DedupCapacity: 1000}))
+		require.NoError(t, s.near.Subscribe(t.Context(), client.Subscription{Topic: "news", Queue: "reader"}))
+		s.publishIDs("news", 70)
+		require.Regexp(t, "Name:news .* 70 deduplication IDs.*Wait .*Topic:true", duringAlarm())
+		require.NotContains(t, duringAlarm(), "--dedup-ids")
+	})
+}
