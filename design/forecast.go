@@ -73,7 +73,7 @@ const (
 	detailBytes   = 10_400   // in addition, for ten attempts with stack traces
 	detailsMax    = 24 << 20 // of these in a shard
 	groupBytes    = 730      // of a message group with messages
-	dedupBytes    = 150      // of a deduplication ID
+	dedupBytes    = 130      // of a deduplication ID
 	diskBytes     = 30       // on disk, beside the message
 	simulated     = 200_000  // messages
 	simulatedSeed = 1
