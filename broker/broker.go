@@ -113,7 +113,7 @@ func (b *Broker) connect(sh *shard) {
 	sh.forwarder = deadletter.New(deadletter.Options{
 		Node: b.o.Node, Logger: b.log, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
 		Memory: &b.o.Budget.Letters, Reads: &b.o.Budget.LargeReads, Alarm: func() bool { return sh.dispatcher.Refuses() },
-		Holds:   func() func(fsm.View, ...uint64) string { return sh.dispatcher.LetterHolds() },
+		Holds:   func() func(fsm.View, string, ...uint64) string { return sh.dispatcher.LetterHolds() },
 		Moved:   func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
 		Dropped: func(letters int) { b.metrics.unroutableLetters.Add(float64(letters)) },
 		Unreadable: func(id api.MessageID, err error) {

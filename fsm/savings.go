@@ -81,21 +81,29 @@ func (q *queue) savings() savings {
 	c := q.packedCounts()
 	strays := min(int64(q.ids.strayCount()), c[countMessages])
 	saved := savingsOf(c, c[countDeaths]*deathBytes-c[countExpiring]*dueBytes-strays*strayBytes)
+	// The first letters stay unpacked, so only the later ones need less in advance.
+	unpacked := uint64(pages.PackFrom)
 	if !q.packsLetters() {
-		return saved
+		unpacked += q.subqueues.messages
 	}
-	// The first letters stay unpacked, so only the later ones need less in advance. An expired message leaves the
-	// index of times.
-	later := func(letters uint64) uint64 { return letters - min(letters, pages.PackFrom) }
-	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes)
+	later := func(letters uint64) uint64 { return letters - min(letters, unpacked) }
+	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes) // it leaves the index of times
 	saved.ahead = later(q.groupDeathsAhead()/groupDeathBytes) * (groupDeathBytes - packedLetterBytes)
 	return saved
 }
 
-// packsLetters reports whether many dead letters of a queue would stay packed. Its dead-letter queue has no
-// subqueues. A target has, and the pages of many subqueues are too empty.
-func (q *queue) packsLetters() bool {
-	return q.subqueues == nil || q.subqueues.all.Len() < pages.PackStride || !q.options.forwards()
+// packsLetters reports whether many dead letters of a queue would all stay packed. Its dead-letter queue has no
+// subqueues. A target has, and their pages are too empty.
+func (q *queue) packsLetters() bool { return !q.usesSubqueues() || !q.options.forwards() }
+
+func (q *queue) usesSubqueues() bool { return q.subqueues != nil && q.subqueues.messages > 0 }
+
+func (s *view) MoveUnpacks(from string, to uint64) bool {
+	id, _ := s.names.Get(from)
+	source, hasSource := s.queues.Get(id)
+	target, hasTarget := s.queues.Get(to)
+	return hasSource && hasTarget && s.version.PacksPages() && source.packedCounts()[countMessages] > 0 &&
+		(target.jobs.Messages() > 0 || target.usesSubqueues())
 }
 
 // usable returns savings if every replica has them, and otherwise none.

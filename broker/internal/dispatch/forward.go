@@ -120,7 +120,7 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 	}
 	switch x := decoded.(type) {
 	case *command.Amend: // a move to a queue with unique jobs needs the deduplication IDs, which the leader reads
-		if d.o.PrepareAmend != nil {
+		if p.refusal = d.moveRefusal(x); p.refusal == nil && d.o.PrepareAmend != nil {
 			p.refusal = d.o.PrepareAmend(x)
 		}
 		if len(x.DedupIDs) > 0 {

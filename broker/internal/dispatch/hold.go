@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -117,6 +118,9 @@ func asCommit(x command.Command) *command.Commit {
 
 // holdRefusal returns the refusal of a command that reaches a held queue, or nil. The caller must not hold d.mu.
 func (d *Dispatcher) holdRefusal(x command.Command) *transport.Result {
+	if x, ok := x.(*command.Amend); ok {
+		return d.moveRefusal(x)
+	}
 	if !storesMessages(x.Kind()) {
 		return nil
 	}
@@ -185,18 +189,46 @@ func heldText(q fsm.HeldQueue) string {
 
 // LetterHolds returns a function that names one of some queues for which a dead letter must wait now, or "". A letter
 // that moves on takes no new room, so it goes before the producers. Otherwise they would starve a retry loop.
-func (d *Dispatcher) LetterHolds() func(s fsm.View, queues ...uint64) string {
+func (d *Dispatcher) LetterHolds() func(s fsm.View, from string, queues ...uint64) string {
 	r, tight := d.rooms()
-	return func(s fsm.View, queues ...uint64) string {
-		if !tight {
-			return ""
+	return func(s fsm.View, from string, queues ...uint64) string {
+		var held fsm.HeldQueue
+		if tight {
+			held = s.HeldForLetters(queues, r.rule(budget.Colleague))
+		} else if r.memory.Tight() { // during an alarm
+			held = r.heldForUnpacking(s, from, queues...)
 		}
-		held := s.HeldForLetters(queues, r.rule(budget.Colleague))
 		if held.Cause != api.CauseNone {
 			d.noteHeld(s, held, false)
 		}
 		return held.Name
 	}
+}
+
+// heldForUnpacking returns one of some queues that lacks the memory for the packed messages of another queue. An alarm
+// lets messages move, so this also applies during one.
+func (r rooms) heldForUnpacking(s fsm.View, from string, queues ...uint64) fsm.HeldQueue {
+	r.disk = budget.DiskRoom(math.MaxInt64, 0)
+	queues = slices.DeleteFunc(slices.Clone(queues), func(to uint64) bool { return !s.MoveUnpacks(from, to) })
+	return s.HeldForLetters(queues, r.rule(budget.Colleague))
+}
+
+// moveRefusal is holdRefusal for a redrive, which repeats the move until consumers have made room.
+func (d *Dispatcher) moveRefusal(x *command.Amend) (refusal *transport.Result) {
+	r, _ := d.rooms()
+	if x.Action != api.AmendMove || !r.memory.Tight() || d.Status().Route != Leads {
+		return nil
+	}
+	d.group.View(func(s fsm.View) {
+		to, _ := s.QueueID(x.Target())
+		held := r.heldForUnpacking(s, x.Queue, to)
+		if _, _, isNew := s.Sender(&x.OpHeader, r.rule(budget.Producer)); isNew && held.Cause != api.CauseNone {
+			d.noteHeld(s, held, false)
+			refusal = new(frames.Refusal(api.CodeBusy, heldText(held)))
+			refusal.Cause, refusal.Value = held.Cause, held.ID
+		}
+	})
+	return refusal
 }
 
 // HeldQueue is a queue for which this leader has refused a message lately. Its Backlog is as of that refusal.

@@ -40,7 +40,7 @@ func TestHoldsDoNotDeadlockALeaderThatStepsDown(t *testing.T) {
 		defer close(done)
 		d.holdRefusal(&command.Publish{})
 		holds := d.LetterHolds()
-		g.View(func(s fsm.View) { holds(s, 1) })
+		g.View(func(s fsm.View) { holds(s, "q.dlq", 1) })
 	}()
 	select {
 	case <-done:

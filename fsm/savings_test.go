@@ -1,0 +1,91 @@
+package fsm
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// charged returns the memory that the leader counts, also in advance.
+func (w *brokenWorker) charged() uint64 {
+	return w.s.MessageMemory() + w.s.HistoryMemory() + w.s.DeathsAhead()
+}
+
+// forwardAll moves the dead letters of a queue to its target.
+func (w *brokenWorker) forwardAll(queue string) {
+	for {
+		f, ok := w.s.Forwarding(w.queue(queue).Incarnation, LetterCursor{}, api.MaxItems)
+		if !ok || len(f.Items) == 0 {
+			return
+		}
+		w.ok(&command.Amend{OpHeader: w.op(), Queue: f.From, Action: api.AmendMove, To: f.To, Items: f.Items})
+	}
+}
+
+func TestAdvanceChargesAreLowForPackedLettersAndCoverAllLetters(t *testing.T) {
+	expiry, group := api.QueueSettings{TTLMs: 1000, ExpiredDead: true}, api.QueueSettings{GroupFailure: api.GroupDead}
+	for _, c := range []struct {
+		name                 string
+		settings             api.QueueSettings
+		queues, each, groups int
+		target               string
+		most                 uint64 // bytes that a waiting message is charged
+	}{
+		{"expiry", expiry, 1, 20_000, 0, "", 70},
+		{"expiry with a target", expiry, 1, 20_000, 0, "to", 70},
+		{"expiry with a FIFO target", expiry, 1, 5000, 100, "to", 330},
+		{"expiry in small queues", expiry, 10, 500, 0, "", 300},
+		{"groups", group, 1, 20_000, 100, "", 90},
+		{"groups with a FIFO target", group, 1, 5000, 100, "to", 400},
+		{"few groups with a FIFO target", group, 1, 5000, 7, "to", 400},
+		{"groups in small queues", group, 10, 500, 10, "", 400},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+			w.unchecked = true
+			w.create("to", 0, api.QueueOptions{})
+			empty := heap()
+			for i := range c.queues {
+				w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: fmt.Sprint(i), Settings: c.settings, Options: api.QueueOptions{DeadLetterTarget: c.target}})
+				for range c.each / 100 {
+					w.send(fmt.Sprint(i), c.groups)
+				}
+			}
+			messages, before := uint64(c.queues*c.each), w.charged()
+
+			w.lease += 2000
+			for range messages / 1000 { // an entry expires only some messages
+				w.do()
+			}
+			var letters uint64
+			for i := range c.queues {
+				queue := fmt.Sprint(i)
+				if c.settings.GroupFailure == api.GroupDead {
+					w.ok(&command.Settle{OpHeader: w.op(), Items: w.takeFrom(queue, uint32(c.groups), api.ActionReject)})
+					w.rounds(1000)
+				}
+				w.forwardAll(queue)
+				letters += w.queue(queue + api.DeadLetterSuffix).Ready
+			}
+			w.s.work = work{}
+			t.Logf("charged %d B, then %d B; heap %d B", before/messages, w.charged()/messages, (heap()-empty-w.s.Bodies().Held())/messages)
+			require.NoError(t, w.s.Check())
+			require.Equal(t, messages, letters+w.queue("to").Ready)
+			require.LessOrEqual(t, before/messages, c.most)
+			require.LessOrEqual(t, w.charged(), before)
+		})
+	}
+}
+
+func TestAFewMessageGroupsDoNotRaiseTheChargeOfAWholeBacklog(t *testing.T) {
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: "q", Settings: api.QueueSettings{TTLMs: 1000, ExpiredDead: true}, Options: withLetterRoute})
+	w.publish("q", 5000)
+	before := w.charged()
+	w.send("q", 10)
+	require.Less(t, w.charged()-before, uint64(100*500))
+}
