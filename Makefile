@@ -147,6 +147,7 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 	go test -tags e2e,long -count=1 ./cmd/ferry -run '^TestAQuotaHoldsWithAKilledLeader$$'
+	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestANodeThatWasKilledForMemoryStartsAgain$$'
 
 test-overload: build ## nine overloads through the protocols, on nodes with 256 MiB (about 20 min; Linux); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -68,6 +69,8 @@ type plan struct {
 	notes  []string
 	losses []string // the notes that warn of deleted messages
 
+	newLetters settings.NewLetters
+
 	mistakes
 	denied bool // a mistake is a missing right
 
@@ -107,6 +110,7 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 	}
 	planTopics(p)
 	planQueues(p)
+	p.askFirst(p.newLetters.Warnings(ctx, conn))
 	if err := checkHashVersion(ctx, p); err != nil {
 		return nil, err
 	}
@@ -121,6 +125,18 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 		return p, p.err(d.File, client.ErrDenied)
 	}
 	return p, p.err(d.File, client.ErrConflict)
+}
+
+// askFirst adds warnings that a person who applies the file must confirm. They are about no stored message that could
+// be deleted. So a node that applies its file at a start holds back no policy for them (withoutLosses).
+func (p *plan) askFirst(warnings []string) {
+	for _, text := range warnings {
+		note := located(p.want.File, 0, text)
+		p.notes = append(p.notes, note)
+		if p.want.edits == nil {
+			p.losses = append(p.losses, note)
+		}
+	}
 }
 
 // withoutExisting returns a document without the definitions that a cluster has.

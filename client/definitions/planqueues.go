@@ -245,6 +245,7 @@ func (p *plan) warnOfLosses(have *existing[Queue], q *Queue) {
 	}
 	f := settings.Forecast{Was: have.info, Next: q.over(*have.info), Letters: have.deadLetters}
 	for _, e := range f.Effects() {
+		p.newLetters.Add(f.Next, e)
 		if e.Loses {
 			p.note(q.subject(), e.Flag, "%s", e.Text)
 			p.losses = append(p.losses, p.notes[len(p.notes)-1])

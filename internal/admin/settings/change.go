@@ -239,7 +239,7 @@ const hiddenName = "(hidden)"
 // Update is a change of an existing queue that is ready to be made.
 type Update struct {
 	Deletes uint64   // the most messages and dead letters that it deletes at once, or at the next publish
-	Losses  []string // describe what it may delete. A user who can be asked is asked first
+	Losses  []string // describe what it may delete, and letters that may not fit. A user who can be asked is asked first
 	Notes   []string // describe other effects that a user may not expect
 
 	queue string
@@ -248,6 +248,16 @@ type Update struct {
 
 // Plan checks the change of a queue, and counts what it would delete now.
 func (c Change) Plan(ctx context.Context, conn *client.Conn, was *client.QueueInfo) (*Update, error) {
+	var made NewLetters
+	u, err := c.PlanPart(ctx, conn, was, &made)
+	if err == nil {
+		u.Losses = append(u.Losses, made.Warnings(ctx, conn)...)
+	}
+	return u, err
+}
+
+// PlanPart is like Plan for one of several queues. It adds its dead letters to made, and the caller warns of the sum.
+func (c Change) PlanPart(ctx context.Context, conn *client.Conn, was *client.QueueInfo, made *NewLetters) (*Update, error) {
 	next, err := c.Over(*was)
 	if err != nil {
 		return nil, err
@@ -275,6 +285,7 @@ func (c Change) Plan(ctx context.Context, conn *client.Conn, was *client.QueueIn
 	for _, e := range f.Effects() {
 		text := c.name(e.Flag) + ": " + e.Text
 		u.Deletes += e.Deletes
+		made.Add(&next, e)
 		if e.Loses {
 			u.Losses = append(u.Losses, text)
 		} else {

@@ -25,6 +25,7 @@ type Effect struct {
 	Text    string
 	Loses   bool   // it may delete messages, now or later
 	Deletes uint64 // the most that it deletes at once, or at the next publish
+	Letters uint64 // the most messages that it turns into dead letters
 }
 
 // Forecast compares a queue before and after a change.
@@ -134,6 +135,7 @@ func (f *Forecast) onBacklog() (all []Effect) {
 		case ttl > 0:
 			e.Loses, fate = true, fate+", which are deleted permanently after "+duration.Format(ttl)
 		}
+		e.Letters = n - e.Deletes
 		e.Text = "it has " + api.Count(messagesIn(f.Was), "message") + ", and the oldest ones above the limit " + fate + amount(n, exact, "message")
 		if !l.CountsReady() {
 			e.Text += ", at the next publish"

@@ -32,7 +32,7 @@ type Effects struct {
 	Queues, Exchanges int    // that get an update
 	Example           string // one of these queues
 
-	Losses        []string // the messages that it deletes, or no longer keeps
+	Losses        []string // the messages that it deletes, or no longer keeps, and dead letters that may not fit
 	ShorterTTLs   []string // a sentence for each new or lower TTL
 	StillExpiring []string // see Update.StillExpiring
 }
@@ -56,6 +56,7 @@ func Preview(ctx context.Context, conn *client.Conn, p access.Policy, change fun
 	change(&policies) // all policies after the change
 
 	var dropping, shorter Tally
+	var made settings.NewLetters
 	var queueErr error
 	visit := func(u *Update) {
 		if u.Exchange != nil {
@@ -76,14 +77,14 @@ func Preview(ctx context.Context, conn *client.Conn, p access.Policy, change fun
 		}
 		dropping.AddDropping(u, &u.Queue.QueueOptions)
 		var texts []string
-		texts, queueErr = u.presentLosses(ctx, conn)
+		texts, queueErr = u.presentLosses(ctx, conn, &made)
 		for _, text := range texts {
 			e.Losses = append(e.Losses, fmt.Sprintf("queue %q: %s", u.queueName(), text))
 		}
 	}
 	v := vhost.Name(p.Vhost)
 	err = Updates(ctx, conn, former.For(namedLike(p)), &policies, &added, v.Prefix(), v.Has, visit)
-	e.Losses, e.ShorterTTLs = append(e.Losses, dropping.Warnings()...), shorter.Warnings()
+	e.Losses, e.ShorterTTLs = slices.Concat(e.Losses, dropping.Warnings(), made.Warnings(ctx, conn)), shorter.Warnings()
 	return e, cmp.Or(err, queueErr)
 }
 
@@ -116,14 +117,14 @@ func (u *Update) StillExpiring(final *settings.Queue) string {
 func (u *Update) queueName() string { return vhost.Original(u.Native, u.Queue.Labels) }
 
 // presentLosses describes the messages and dead letters that the queue has now, and can lose by the update.
-func (u *Update) presentLosses(ctx context.Context, conn *client.Conn) (texts []string, _ error) {
+func (u *Update) presentLosses(ctx context.Context, conn *client.Conn, made *settings.NewLetters) (texts []string, _ error) {
 	if u.stopsKeepingFailed() {
 		letters, err := conn.Queue(ctx, u.was.DeadLetter)
 		if err != nil || letters.Ready > 0 { // in doubt, warn
 			texts = append(texts, "its dead letters that wait for a route can be deleted permanently")
 		}
 	}
-	plan, err := settings.Pick(&u.Queue, u.flags...).Plan(ctx, conn, u.was)
+	plan, err := settings.Pick(&u.Queue, u.flags...).PlanPart(ctx, conn, u.was, made)
 	switch {
 	case errors.Is(err, client.ErrNotFound): // the queue was deleted meanwhile
 		return texts, nil

@@ -125,16 +125,13 @@ func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, c
 	} else if err != nil {
 		return err
 	}
-	if asks {
-		if err := a.confirmLosses(ctx, u.Losses); err != nil {
-			return err
-		}
+	if !asks {
+		a.sayAll("Warning", u.Losses)
+	} else if err := a.confirmLosses(ctx, u.Losses); err != nil {
+		return err
 	}
 	if err := u.Apply(ctx, conn); err != nil {
 		return err
-	}
-	if !asks {
-		a.sayAll("Warning", u.Losses)
 	}
 	a.sayAll("Note", u.Notes)
 	if a.json() && u.Deletes > 0 {
