@@ -67,9 +67,10 @@ const (
 	diskFactor    = 1.5      // of segments with acked messages
 	sizeFactor    = 80       // the default of --message-max is a sixty-fourth of the memory limit
 	waitingBytes  = 12       // in memory, of a waiting message
-	timedBytes    = 120      // of one that is leased or expires
+	timedBytes    = 60       // of one that expires
+	unpackedBytes = 120      // of one that expires, among message groups, tenants or priorities
 	retryBytes    = 510      // of one that waits for a retry, with a short history
-	deadBytes     = 620      // of a dead letter with a short history
+	deadBytes     = 340      // of a dead letter with a short history and its own error
 	detailBytes   = 10_400   // in addition, for ten attempts with stack traces
 	detailsMax    = 24 << 20 // of these in a shard
 	groupBytes    = 730      // of a message group with messages
@@ -94,6 +95,8 @@ func (s *Setup) Forecast() Forecast {
 	each, failed := float64(waitingBytes), dead
 	if n.DownstreamAway > 0 && !s.Settings.Breaker {
 		each, failed = retryBytes, dead+messages
+	} else if s.Settings.TTL > 0 && (n.Groups > 0 || s.Settings.Fair || n.Order == OrderUrgent) {
+		each = unpackedBytes
 	} else if s.Settings.TTL > 0 {
 		each = timedBytes
 	}
