@@ -210,7 +210,7 @@ func (d *Dispatcher) LetterHolds() func(s fsm.View, from string, queues ...uint6
 func (r rooms) heldForUnpacking(s fsm.View, from string, queues ...uint64) fsm.HeldQueue {
 	r.disk = budget.DiskRoom(math.MaxInt64, 0)
 	queues = slices.DeleteFunc(slices.Clone(queues), func(to uint64) bool { return !s.MoveUnpacks(from, to) })
-	return s.HeldForLetters(queues, r.rule(budget.Colleague))
+	return s.HeldForLetters(queues, r.rule(budget.Producer))
 }
 
 // moveRefusal is holdRefusal for a redrive, which repeats the move until consumers have made room.
