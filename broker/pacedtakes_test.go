@@ -12,13 +12,16 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // withPolledJobs runs a test with jobs in the queue q. The memory has room for about 17,000 leases.
 func withPolledJobs(t *testing.T, jobs int, test func(t *testing.T, s *takeStage)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) { o.BacklogLimit = 2 << 20 })}
+		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) {
+			o.BacklogLimit, o.Budget = 2<<20, budget.New(budget.Options{Memory: 64 << 20})
+		})}
 		s.near, s.far = s.dial(s.a), s.dial(s.b)
 		for _, name := range []string{"q", "neighbour"} {
 			err := s.near.CreateQueue(t.Context(), name, client.QueueSettings{FailureLimit: 3})
@@ -96,15 +99,21 @@ func TestHealthyPollersAreNotPaced(t *testing.T) {
 func TestJobsThatArePutOffArePacedOnlyIfTheyDoNotFit(t *testing.T) {
 	for name, c := range map[string]struct {
 		jobs    int
+		heap    int64
 		failure error
 		paced   bool
 	}{
-		"put off":  {15_000, client.Downstream(errBadDeploy), false},
-		"too many": {30_000, client.Downstream(errBadDeploy), true},
-		"retried":  {15_000, errBadDeploy, true},
+		"put off":    {15_000, 8 << 20, client.Downstream(errBadDeploy), false},
+		"small heap": {15_000, 3 << 20, client.Downstream(errBadDeploy), true},
+		"too many":   {30_000, 64 << 20, client.Downstream(errBadDeploy), true},
+		"retried":    {15_000, 64 << 20, errBadDeploy, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
+				share := s.a.o.Budget.NewShare(0, false, budget.Sizes{})
+				share.Join()
+				share.Update(budget.Usage{Messages: 4 << 20, FreeDisk: 1 << 40})
+				share.SetOthersHeap(c.heap)
 				_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
 					return client.RetryAfter(time.Hour, c.failure)
 				}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))

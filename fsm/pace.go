@@ -131,7 +131,7 @@ type Failures struct {
 	Failed, Acked uint64  // attempts since the queue was created
 	Leased        uint64
 	Taken         uint64 // the part of Leased that takes hold
-	Remaining     uint64 // messages that are not dead
+	Remaining     uint64 // messages that are not dead; snoozed ones may count only in part
 	PacedMillis   uint32 // the interval; 0: it is not paced
 
 	// Blameless says that most of its tried messages are snoozed or taken, and have not failed. Unpacking is then
@@ -151,6 +151,9 @@ func (s *view) Failures(queueID uint64) Failures {
 	f.Taken, f.Memory = q.taken, f.Memory+q.taken*messageBytes
 	dying := uint64(max(0, q.history.retried-int64(q.snoozed)))
 	f.Blameless = q.snoozed+q.taken > 2*dying
+	if f.Blameless {
+		f.Remaining -= q.snoozed * 3 / 4 // a further snooze adds only an attempt to the history
+	}
 	if !s.version.PacksPages() || !q.packsLetters() { // otherwise a letter is smaller than a lease
 		dying += q.taken
 	}
