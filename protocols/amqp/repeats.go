@@ -54,7 +54,8 @@ type streak struct {
 	sent       map[string]uint64      // for each declared queue, the publishes to it through the default exchange
 	publishes  uint64
 	repeats    uint64
-	unanswered int // declarations whose client waits for the cluster
+	inBatch    bool // a publish has come since the last declaration
+	unanswered int  // declarations whose client waits for the cluster
 }
 
 // repeatable is a declaration of a streak.
@@ -150,6 +151,7 @@ func (ch *openChannel) notePublish(publish *command) {
 			r.reaching++
 		}
 	}
+	s.inBatch = true
 	if m.Exchange == "" {
 		queue := vhost.Clean(m.RoutingKey)
 		if _, declared := s.sent[queue]; declared {
@@ -166,6 +168,9 @@ func (ch *openChannel) notePublish(publish *command) {
 func (s *streak) canReach(m *frame.BasicPublish, queue string) bool {
 	if m.Exchange == "" {
 		return vhost.Clean(m.RoutingKey) == queue
+	}
+	if s.inBatch { // the queue may have bindings that the streak does not know, and a batch could overflow it
+		return true
 	}
 	var bound, elsewhere, otherKey bool
 	byKey := m.Exchange == "amq.direct" || m.Exchange == "amq.topic"
@@ -224,6 +229,7 @@ func (ch *openChannel) noteMethod(cmd *command, payload []byte) {
 func (s *streak) add(cmd *command, payload []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.inBatch = false
 	key := keyOf(cmd.method, payload)
 	r := s.known[key]
 	if r == nil {

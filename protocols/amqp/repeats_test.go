@@ -163,6 +163,17 @@ func TestOnlyPublishesThatCanReachItsQueueMakeADeclarationWait(t *testing.T) {
 	}
 }
 
+func TestABatchThroughAnExchangeCountsForEveryQueue(t *testing.T) {
+	withStreak(t, func(s *scene, c *rawClient) {
+		c.isEarly(&frame.QueueBind{Queue: "b", Exchange: "y"})
+		require.True(s, c.isEarly(declareA))
+		for range 3 {
+			c.write(frame.AppendContent(method(1, &frame.BasicPublish{Exchange: "y"}), 1, nil, []byte("x"), frameMax))
+		}
+		require.False(s, c.isEarly(declareA))
+	})
+}
+
 func TestAConnectionThatMayAckGetsNoEarlyAnswers(t *testing.T) {
 	for m, early := range map[frame.Method]bool{
 		&frame.BasicConsume{}:            false,
