@@ -51,3 +51,20 @@ func TestJobsPassPoisonWhoseWorkerNeedsThreeSecondsToRestart(t *testing.T) {
 		})
 	}
 }
+
+func TestALeftMessageGoesToTheBackOnlyInTheFirstHalfOfItsLife(t *testing.T) {
+	for age, next := range map[time.Duration]string{time.Second: "second", 6 * time.Second: "first"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTakeStage(t, client.QueueSettings{TTL: 10 * time.Second}, "first", "second")
+			s.g.raise(command.VersionLeft)
+			time.Sleep(age)
+			for _, want := range append(slices.Repeat([]string{"first"}, 10), next) {
+				taken, err := s.far.Take(t.Context(), "q", client.TakeOptions{})
+				require.NoError(t, err)
+				require.Equal(t, want, string(taken[0].Body))
+				require.NoError(t, s.settle(s.far, taken[0].Handle.Nack(client.WithReason(client.Reason(api.ReasonLeft)))))
+				require.Contains(t, s.reasons("q"), api.ExplainAbandoned)
+			}
+		})
+	}
+}

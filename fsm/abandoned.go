@@ -45,8 +45,13 @@ func (q *queue) abandonsAtBack(v command.Version, m *message, delay int64) bool 
 	return delay > 0 || (protected && v.PassesAbandoned())
 }
 
-// abandoned adds the abandoned messages that wait for their backoff or are next in order. It names the one with
-// the most deliveries.
+// mayExpireAtBack reports whether a message would expire if it waited as long again. If it is poison, its TTL ends it.
+func (s *view) mayExpireAtBack(m *message) bool {
+	return !m.expires.zero() && m.expires.int64()-s.steadyNow() < s.clock.WallMillis-m.wall.int64()
+}
+
+// abandoned adds the abandoned messages that wait for their backoff, are next in order, or have just gone to the
+// back. It names the one with the most deliveries.
 func (e *explainer) abandoned() {
 	y := ExplainedCause{Kind: api.ExplainAbandoned}
 	count := func(m message) {
@@ -60,6 +65,9 @@ func (e *explainer) abandoned() {
 	}
 	if next, ok := e.q.nextInOrder(); ok {
 		count(next.message)
+		if last, m, _ := e.q.readyListOf(next.subqueue).returned.Max(); last > next.sequence {
+			count(m)
+		}
 	}
 	if t := e.q.timed; t != nil {
 		looked := 0

@@ -1,9 +1,6 @@
 package fsm
 
-import (
-	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/transport/api"
-)
+import "github.com/ferrymq/ferrymq/transport/api"
 
 // This file decides when a message is tried again after its lease, and whether it keeps its position.
 
@@ -15,9 +12,12 @@ type retryPlace struct {
 
 // retryPlace returns the place of a message whose backoff is delay. A message keeps its position, unless it has
 // returned so often that it would keep the others from their turn.
-func (e *ending) retryPlace(v command.Version, q *queue, c *consumer, m *message, delay int64) retryPlace {
+func (s *view) retryPlace(q *queue, c *consumer, m *message, e *ending, delay int64) retryPlace {
+	v := s.version
 	endless := delay == 0 && e.reason == api.ReasonMessage && q.retriesEndlessly(m)
 	switch {
+	case e.reason == api.ReasonLeft && s.mayExpireAtBack(m):
+		return retryPlace{delay: delay}
 	case e.abandoned():
 		return retryPlace{delay: delay, atBack: q.abandonsAtBack(v, m, delay)}
 	case endless && c.taker.Door == sqsDoor && v.SlowsEndlessRetries():

@@ -221,7 +221,7 @@ func (m *Model) retry(q *queue, msg *message, e ending) {
 		msg.status, msg.at = retrying, m.clock.LeaseMillis+wait
 	}
 	protected := m.version >= 9 && (q.settings.FailureLimit > 0 || delay(q.settings, msg, 1) > 0)
-	if (wait > 0 || protected) && e.abandoned && q.dlq != nil && min(msg.attempts, msg.forgotten+uint32(len(msg.history))) >= 10 {
+	if (wait > 0 || protected) && e.abandoned && !e.stays && q.dlq != nil && min(msg.attempts, msg.forgotten+uint32(len(msg.history))) >= 10 {
 		q.lastSeq++
 		msg.seq = q.lastSeq
 		q.sortBySeq()

@@ -113,6 +113,7 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 			e.outcome = downstream
 		case api.ReasonLeft:
 			e.retryDelay = held.expires == 0
+			e.stays = held.expires != 0 && held.expires-m.clock.SteadyMillis < m.clock.WallMillis-held.enqueued
 		}
 	}
 	m.endLease(held, e)
@@ -180,6 +181,7 @@ type ending struct {
 	uncounted     bool    // the failure does not count, as the circuit breaker was open
 	unread        bool    // the consumer did not get the message
 	abandoned     bool    // the consumer has closed during its first job, which is no failure
+	stays         bool    // the message keeps its position, however often it was abandoned
 	crash         bool    // the consumer was lost while it processed the message
 	text          string
 }
