@@ -34,7 +34,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
+.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -149,7 +149,7 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -tags e2e,long -count=1 ./cmd/ferry -run '^TestAQuotaHoldsWithAKilledLeader$$'
 	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestANodeThatWasKilledForMemoryStartsAgain$$'
 
-test-overload: build ## nine overloads through the protocols, on nodes with 256 MiB (about 20 min; Linux); CELLS=follower/stall/amqp
+test-overload: build ## ten overloads through the protocols, on nodes with 256 MiB (about 30 min; Linux); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
@@ -238,6 +238,9 @@ bench-scale: build ## measure 3, 6 and 9 nodes with a tenth of a core each (4 mi
 
 bench-backlog: build ## measure a backlog of 5 GB in nodes of 512 MiB (10 min, 30 GB of disk space)
 	bin/ferry bench backlog
+
+bench-letters: build ## measure 100,000 and a million dead letters in nodes of 256 MiB (5 min; Linux)
+	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 60m ./jepsen/overload -run '^TestNodesKeepRejectedLetters$$'
 
 timers: build ## how late a million timers arrive under a steady load (12 min); TIMERS='--n 100000 --window 60s'
 	bin/ferry bench timers $(TIMERS)

@@ -4,10 +4,7 @@ package overload
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,53 +18,52 @@ import (
 )
 
 const (
-	jobsQueue = "jobs"
-	jobs      = 1_000_000
-	jobsBatch = 1000 // of a publish, and the prefetch of the worker in Go
-	pacedFor  = time.Minute
+	pacedFor   = time.Minute
+	visibility = 2 * time.Minute // long enough to receive more jobs than a node can hold
+	pollers    = 100
 )
 
 // badDeploys returns the cells in which workers fail each job that they get.
 func badDeploys() []cell {
-	native, amqp := protocols[0], protocols[1]
-	row := func(workers func(*deploy)) overload {
-		return overload{name: "deploy", patience: 30 * time.Minute, load: func(s *scene) { badDeploy(s, workers) }}
+	native, amqp, sqs := protocols[0], protocols[1], protocols[2]
+	row := func(workers, outage func(*deploy), args ...string) overload {
+		return overload{name: "deploy", patience: jobsPatience, args: args, load: func(s *scene) { badDeploy(s, workers, outage) }}
 	}
-	return []cell{{"follower", row((*deploy).rejectThroughAMQP), amqp}, {"follower", row((*deploy).failInGo), native}}
+	return []cell{
+		// AMQP's rejects have no errors of their own, so from machine version 9 on they all fit.
+		{"follower", row((*deploy).rejectThroughAMQP, (*deploy).stayPaced, "--machine-version", "8"), amqp},
+		{"follower", row((*deploy).failInGo, (*deploy).stayPaced), native},
+		{"follower", row((*deploy).neverDeleteInSQS, (*deploy).outlastVisibility), sqs},
+	}
 }
 
 // deploy has the workers of jobsQueue.
 type deploy struct {
 	*scene
+	began         time.Time
+	letters       string // the queue that has their dead letters
 	repaired      atomic.Bool
 	tried, done   [jobs]atomic.Bool
 	nTried, nDone atomic.Int64
+	nFailed       atomic.Int64 // attempts
 }
 
 // work reports whether a job succeeds.
 func (d *deploy) work(body []byte) bool {
-	job, ok := binary.BigEndian.Uint32(body), d.repaired.Load()
+	job, ok := jobOf(body), d.repaired.Load()
 	if !d.tried[job].Swap(true) {
 		d.nTried.Add(1)
 	}
-	if ok && !d.done[job].Swap(true) {
+	if !ok {
+		d.nFailed.Add(1)
+	} else if !d.done[job].Swap(true) {
 		d.nDone.Add(1)
 	}
 	return ok
 }
 
-func (d *deploy) publish() {
-	batch := make([]client.Message, jobsBatch)
-	for first := 0; first < jobs; first += len(batch) {
-		for i := range batch {
-			batch[i].Body = binary.BigEndian.AppendUint32(nil, uint32(first+i))
-		}
-		results, err := d.admin.PublishBatch(d.ctx, jobsQueue, batch)
-		require.NoError(d.t, err)
-		for _, r := range results {
-			require.NoError(d.t, r.Err)
-		}
-	}
+func (d *deploy) log(step string) {
+	d.t.Logf("%v: %s; %d jobs tried, %d done", time.Since(d.began).Round(time.Second), step, d.nTried.Load(), d.nDone.Load())
 }
 
 func (d *deploy) rejectThroughAMQP() {
@@ -77,7 +73,7 @@ func (d *deploy) rejectThroughAMQP() {
 	channel := l.(*amqpLink).channel
 	_, err = channel.QueueDeclare(jobsQueue, true, false, false, false, nil)
 	require.NoError(d.t, err)
-	d.publish()
+	d.publishJobs(jobs)
 	deliveries, err := channel.Consume(jobsQueue, "", false, false, false, false, nil)
 	require.NoError(d.t, err)
 	d.background(func() (err error) {
@@ -94,7 +90,7 @@ func (d *deploy) rejectThroughAMQP() {
 
 func (d *deploy) failInGo() {
 	require.NoError(d.t, d.admin.CreateQueue(d.ctx, jobsQueue, client.QueueSettings{}))
-	d.publish()
+	d.publishJobs(jobs)
 	l, err := d.connect(dial)
 	require.NoError(d.t, err)
 	trace := strings.Repeat("x", 1000)
@@ -102,62 +98,90 @@ func (d *deploy) failInGo() {
 		if d.work(m.Body) {
 			return nil
 		}
-		return fmt.Errorf("job %x, attempt %d: %s", m.Body, m.Attempt, trace)
+		return fmt.Errorf("job %s, attempt %d: %s", m.Body, m.Attempt, trace)
 	}, client.WithPrefetch(jobsBatch), client.WithErrorFunc(func(error) {}))
 	require.NoError(d.t, err)
 }
 
+// neverDeleteInSQS fails in the usual way of SQS, which the leader sees only after the visibility timeout.
+func (d *deploy) neverDeleteInSQS() {
+	d.letters = failedQueue
+	l, err := d.connect(dial)
+	require.NoError(d.t, err)
+	redrive := encode(fields{"deadLetterTargetArn": "arn:aws:sqs:us-east-1:000000000000:" + d.letters, "maxReceiveCount": 3})
+	attributes := fields{"VisibilityTimeout": fmt.Sprint(visibility.Seconds()), "RedrivePolicy": string(redrive)}
+	for _, queue := range []fields{{"QueueName": d.letters}, {"QueueName": jobsQueue, "Attributes": attributes}} {
+		_, err = l.(sqsLink).ask(d.ctx, "CreateQueue", encode(queue))
+		require.NoError(d.t, err)
+	}
+	d.publishJobs(jobs)
+	d.each(pollers, func(int) error {
+		l, err := d.connect(dial)
+		if err == nil {
+			d.background(func() (err error) {
+				for err == nil {
+					_, err = l.(sqsLink).poll(d.ctx, jobsQueue, d.work)
+				}
+				return err
+			})
+		}
+		return err
+	})
+}
+
 // paced reports whether the status names the queue as paced. It must have no alarm for memory.
 func (d *deploy) paced() bool {
-	info, err := d.admin.Cluster(d.ctx)
-	require.NoError(d.t, err, "after %d jobs", d.nTried.Load())
-	g := info.Groups[0]
-	require.NotContains(d.t, g.Alarms, api.ExplainMemory)
-	require.NotContains(d.t, g.Alarms, api.ExplainBacklog)
-	return slices.ContainsFunc(g.Held, func(h api.HeldQueue) bool { return h.Name == jobsQueue && strings.Contains(h.Detail, "is paced") })
+	return slices.ContainsFunc(d.statusWithoutAlarm().Held, func(h api.HeldQueue) bool { return h.Name == jobsQueue && strings.Contains(h.Detail, "is paced") })
 }
 
-// changeLeader waits until another leader has taken the pacing over.
-func (d *deploy) changeLeader() {
-	all := d.cluster.Nodes()
-	next := all[(slices.Index(all, d.cluster.SettledLeader(d.t, d.admin))+2)%len(all)]
-	if err := d.admin.TransferLeader(d.ctx, next.Name); err != nil {
-		require.ErrorIs(d.t, err, client.ErrUnknownOutcome) // the connection follows the leader
+func (d *deploy) awaitPacing() {
+	for ; !d.paced(); time.Sleep(time.Second) {
+		require.Less(d.t, d.nTried.Load(), int64(jobs), "all jobs have failed")
 	}
-	for !d.paced() {
-		time.Sleep(time.Second)
-	}
+	d.log("paced")
 }
 
-func badDeploy(s *scene, startWorkers func(*deploy)) {
-	s.awaitVersion(8)
-	d, began := &deploy{scene: s}, time.Now()
-	log := func(step string) {
-		s.t.Logf("%v: %s; %d jobs tried, %d done", time.Since(began).Round(time.Second), step, d.nTried.Load(), d.nDone.Load())
-	}
-	startWorkers(d)
-	log("published")
+// stayPaced waits until the pacing has lasted for pacedFor, under two leaders.
+func (d *deploy) stayPaced() {
 	for lasted := time.Duration(0); lasted < pacedFor; time.Sleep(time.Second) {
-		require.Less(s.t, d.nTried.Load(), int64(jobs), "all jobs have failed")
+		require.Less(d.t, d.nTried.Load(), int64(jobs), "all jobs have failed")
 		if !d.paced() {
 			lasted = 0
-		} else if lasted += time.Second; lasted == time.Second {
-			log("paced")
-		} else if lasted == pacedFor/2 {
-			d.changeLeader()
+		} else if lasted += time.Second; lasted == pacedFor/2 {
+			all := d.cluster.Nodes()
+			d.lead(all[(slices.Index(all, d.cluster.SettledLeader(d.t, d.admin))+2)%len(all)])
+			d.awaitPacing()
 		}
 	}
-	log("repaired")
+}
+
+// outlastVisibility kills the leader, and waits until the jobs that it had handed out have failed.
+func (d *deploy) outlastVisibility() {
+	received := d.nTried.Load()
+	d.killLeader()
+	d.log("the killed leader is back")
+	for ; d.nFailed.Load()-d.nTried.Load() < received; time.Sleep(time.Second) {
+		d.statusWithoutAlarm()
+	}
+}
+
+func badDeploy(s *scene, startWorkers, outage func(*deploy)) {
+	s.awaitVersion(8)
+	d := &deploy{scene: s, began: time.Now(), letters: jobsQueue + api.DeadLetterSuffix}
+	defer d.log("ended")
+	startWorkers(d)
+	d.log("published")
+	d.awaitPacing()
+	outage(d)
+	d.log("repaired")
 	d.repaired.Store(true)
 	s.await(&d.nTried, jobs)
-	log("drained")
-	_, err := s.admin.Redrive(s.ctx, client.RedriveOptions{From: jobsQueue + api.DeadLetterSuffix})
+	s.awaitLength(jobsQueue, 0)
+	d.log("drained")
+	_, err := s.admin.Redrive(s.ctx, client.RedriveOptions{From: d.letters})
 	require.NoError(s.t, err)
 	s.await(&d.nDone, jobs)
-	log("redriven")
-	for _, n := range s.cluster.Nodes() { // the status has only the leader's alarms
-		text, err := os.ReadFile(n.Log)
-		require.NoError(s.t, err)
-		require.Empty(s.t, regexp.MustCompile(`.*"memory alarm".*`).FindAllString(string(text), -1))
-	}
+	s.awaitLength(jobsQueue, 0)
+	s.awaitLength(d.letters, 0)
+	s.requireNoAlarmInLogs()
 }

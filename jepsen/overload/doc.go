@@ -5,8 +5,11 @@
 // fill the node, and all goes on afterwards without a restart. Two rows have ordinary clients that resemble
 // harmful ones: workers that are busy for 20 s, and publishers that connect for one message during an alarm.
 // In baddeploy_test.go, workers fail a million waiting jobs until the leader paces their queue.
+// In lengthlimit_test.go, a new limit turns most of such a backlog into dead letters.
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
+//
+// lettercost_test.go measures what dead letters cost, for make bench-letters.
 //
 // large_test.go has messages of 16 MiB on nodes with 512 MiB. It needs release 0.3.0, so
 // make test-upgrade runs it.

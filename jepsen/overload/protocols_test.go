@@ -321,20 +321,32 @@ func (l sqsLink) publish(ctx context.Context, queue string, body []byte, n int) 
 	return err
 }
 
-func (l sqsLink) consume(ctx context.Context, queue string, received func([]byte)) error {
-	for {
-		answer, err := l.ask(ctx, "ReceiveMessage", encode(fields{"QueueUrl": "/1/" + queue, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20}))
-		var entries []fields
-		for i, handle := range valuesOf(answer, "ReceiptHandle") {
+// poll receives messages once, deletes those for which work succeeds, and returns all bodies.
+func (l sqsLink) poll(ctx context.Context, queue string, work func(body []byte) bool) ([][]byte, error) {
+	answer, err := l.ask(ctx, "ReceiveMessage", encode(fields{"QueueUrl": "/1/" + queue, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20}))
+	if err != nil {
+		return nil, err
+	}
+	var entries []fields
+	bodies := valuesOf(answer, "Body")
+	for i, handle := range valuesOf(answer, "ReceiptHandle") {
+		if work(bodies[i]) {
 			entries = append(entries, fields{"Id": fmt.Sprint(i), "ReceiptHandle": string(handle)})
 		}
-		if err == nil && entries != nil {
-			_, err = l.ask(ctx, "DeleteMessageBatch", encode(fields{"QueueUrl": "/1/" + queue, "Entries": entries}))
-		}
+	}
+	if entries != nil {
+		_, err = l.ask(ctx, "DeleteMessageBatch", encode(fields{"QueueUrl": "/1/" + queue, "Entries": entries}))
+	}
+	return bodies, err
+}
+
+func (l sqsLink) consume(ctx context.Context, queue string, received func([]byte)) error {
+	for {
+		bodies, err := l.poll(ctx, queue, func([]byte) bool { return true })
 		if err != nil {
 			return err
 		}
-		for _, body := range valuesOf(answer, "Body") {
+		for _, body := range bodies {
 			received(body)
 		}
 	}

@@ -48,6 +48,8 @@ type scene struct {
 	all      []addresses // by node
 	patience time.Duration
 
+	checkMemory func() // ends the watchMemory of a cell
+
 	ctx     context.Context // of the clients; it also ends when one of them fails
 	cancel  context.CancelCauseFunc
 	clients sync.WaitGroup
@@ -55,6 +57,7 @@ type scene struct {
 
 func newScene(t *testing.T, binary string, c cell) *scene {
 	o := nodes.Options{Binary: binary, Nodes: 1, Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB")}}
+	o.Args = append(o.Args, c.overload.args...)
 	if c.via == "follower" {
 		o.Nodes = 3
 	}

@@ -24,6 +24,7 @@ type overload struct {
 	only  string // a part of the names of its cells; "": all
 
 	patience time.Duration // for its load; 0: the usual one
+	args     []string      // further flags of its nodes
 }
 
 var overloads = []overload{
@@ -76,7 +77,8 @@ func (c cell) run(t *testing.T, binary string) {
 	if c.overload.alarm {
 		s.raiseAlarm()
 	}
-	defer watchMemory(t, limitMiB, s.cluster.Nodes()...)()
+	s.checkMemory = watchMemory(t, limitMiB, s.cluster.Nodes()...)
+	defer func() { s.checkMemory() }()
 	func() {
 		defer s.dismissClients()
 		if !c.overload.fills {

@@ -3,6 +3,7 @@
 package overload
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
@@ -11,7 +12,7 @@ import (
 // A cell has a name like TestOverloads/follower/stall/amqp.
 func TestOverloads(t *testing.T) {
 	binary := nodestest.Binary(t)
-	for _, c := range append(table(), badDeploys()...) {
+	for _, c := range slices.Concat(table(), badDeploys(), lengthLimits()) {
 		t.Run(c.name(), func(t *testing.T) { c.run(t, binary) })
 	}
 }
