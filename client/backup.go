@@ -153,6 +153,10 @@ func (c *Conn) restorePiece(ctx context.Context, op string, q transport.RestoreW
 		if sentAll && errors.Is(err, ErrNotFound) { // the leader has changed after it had everything
 			err = errorf(api.CodeUnknownOutcome, op, "", "the leader has changed: the cluster has the whole backup or nothing of it")
 		}
+		if sentAll && errors.Is(err, ErrDenied) {
+			err = errorf(api.CodeUnknownOutcome, op, "", "this login has ended, probably because the users of the backup are in force: "+
+				"log in as one of them, and check that the queues are there (%v)", err)
+		}
 		if err != nil || !reply.Again { // Again: the node is busy with earlier pieces, and has not taken this one
 			return reply, err
 		}

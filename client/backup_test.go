@@ -16,6 +16,13 @@ import (
 // A new leader does not know the restore of the old one. ErrNotFound says that nothing was restored,
 // which is certain only while the client still sends the backup.
 func TestRestoreThatLosesItsLeader(t *testing.T) {
+	checkRefusedRestore(t, api.CodeNotFound, ErrNotFound)
+}
+
+// The users of the backup can end the client's login before it has the result.
+func TestRestoreThatLosesItsLogin(t *testing.T) { checkRefusedRestore(t, api.CodeDenied, ErrDenied) }
+
+func checkRefusedRestore(t *testing.T, code api.Code, refusal error) {
 	for _, afterAll := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCluster(t, "n1")
@@ -30,12 +37,12 @@ func TestRestoreThatLosesItsLeader(t *testing.T) {
 				case afterAll && len(q.Data) > 0:
 					fc.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: transport.RestoreReply{}.AppendTo(nil)})
 				default:
-					fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeNotFound, "it has ended"))
+					fc.send(transport.OpError, f.Stream, transport.Errorf(code, "it has ended"))
 				}
 				return true
 			})
 			err := conn.Restore(t.Context(), strings.NewReader("backup"), 6, nil)
-			if errors.Is(err, ErrUnknownOutcome) != afterAll || errors.Is(err, ErrNotFound) == afterAll {
+			if errors.Is(err, ErrUnknownOutcome) != afterAll || errors.Is(err, refusal) == afterAll {
 				t.Errorf("after the whole backup: %t: %v", afterAll, err)
 			}
 		})
