@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -19,6 +21,14 @@ var waitForIDs = api.Remedy{Text: "Wait until IDs expire, or raise --memory-limi
 func (r *heldReport) idRemedies() []api.Remedy {
 	return []api.Remedy{waitForIDs,
 		r.offer("Or give up its IDs and its messages.", remedy.Ferry("queue purge", r.queue.Name).Flag("--dedup-ids"), "")}
+}
+
+// noteIDs notes how near the IDs of a queue are to holding it.
+func noteIDs(all *limit.Uses, sh *shard, queue string, ids int64, memory budget.Room) {
+	const advice = "its deduplication IDs take that memory, so shorten its dedup-window, or raise --memory-limit"
+	if ids > 0 && limit.Note(all, limit.BacklogMemory, ids, sh.dispatcher.IDsHeldAt(ids, memory), queue) {
+		all[limit.BacklogMemory].Remedy, all[limit.BacklogMemory].LoggedRemedy = advice, advice
+	}
 }
 
 // withIDOwner puts the largest owner of IDs before the held queues, if IDs have raised the memory alarm. No hold

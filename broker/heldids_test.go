@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -47,7 +48,16 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 				return err
 			}
 			s.publishIDs("payments", 200)
-			heap(alarm - 9000)
+			use := func(live int64) limit.Use {
+				heap(live)
+				var uses limit.Uses
+				s.a.NoteLimits(t.Context(), &uses)
+				return uses[limit.BacklogMemory]
+			}
+			require.False(t, use(alarm/2).High())
+			near := use(alarm - 9000)
+			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
+			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
 			require.NoError(t, send("payments"))
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)

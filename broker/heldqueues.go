@@ -169,6 +169,7 @@ func noteBacklogs(all *limit.Uses, s fsm.View, sh *shard, first uint64, disk, me
 		onDisk, inMemory := backlogUses(b, disk, memory)
 		note(limit.BacklogDisk, api.CauseDisk, onDisk, disk)
 		note(limit.BacklogMemory, api.CauseMemory, inMemory, memory)
+		noteIDs(all, sh, q.Name, int64(b.IDs), memory)
 	}
 	if last == 0 {
 		return 0

@@ -71,6 +71,7 @@ const (
 func New(o Options) *Budget {
 	b := &Budget{Options: o}
 	b.shares.Store(new([]*Share))
+	b.heapLeft.Store(plenty)
 	memory := cmp.Or(o.Memory, assumedMemory)
 	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
 	b.Publishes.setLimit(max(memory/transitPart, poolMin))

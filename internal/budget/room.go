@@ -204,9 +204,9 @@ func (s *Share) BeforeAlarm(limit, used int64) int64 {
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
 func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
 
-// HeapLeft returns how far a short heap is from the alarm that stops all shards. Any other has plenty. s may be nil.
+// HeapLeft returns how far the heap is from the alarm that stops all shards. s may be nil.
 func (s *Share) HeapLeft() int64 {
-	if !s.HeapShort() {
+	if s == nil {
 		return plenty
 	}
 	return s.of.heapLeft.Load()

@@ -63,7 +63,7 @@ func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 			return api.CauseDisk
 		case r.memory.Holds(int64(b.Memory), int64(idle.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
 			return api.CauseMemory
-		case r.blamesIDs(b.IDs) && r.heapLeft < int64(b.IDs/idsPart):
+		case r.heapShort && r.blamesIDs(b.IDs) && r.heapLeft < int64(b.IDs/idsPart):
 			return api.CauseMemory
 		}
 		return api.CauseNone
@@ -320,6 +320,11 @@ func (d *Dispatcher) Held() []HeldQueue {
 		all[i].CrowdedOut = all[i].Cause == largest.Cause && all[i].Backlog.Bytes < largest.Backlog.Bytes/crowdedPart
 	}
 	return all
+}
+
+// IDsHeldAt returns the least memory of a queue's deduplication IDs that could hold it, if nothing else grows.
+func (d *Dispatcher) IDsHeldAt(ids int64, memory budget.Room) int64 {
+	return max((ids+d.share().HeapLeft())/(idsPart+1)*idsPart, idsLeast*memory.Reserve, memory.Used)
 }
 
 // IDsBehindAlarm returns the largest owner of deduplication IDs and the memory of all IDs, if they are a main
