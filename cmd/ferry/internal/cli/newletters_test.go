@@ -27,6 +27,7 @@ func TestCommandsWarnOfALengthLimitWhoseLettersMayNotFit(t *testing.T) {
 			run("", "policy", "set", "cap", "jobs", definition, "--dry-run"),
 			run(`{"rabbit_version":"4.0.5","policies":[{"vhost":"/","name":"cap","pattern":"jobs","definition":`+definition+`}]}`, "apply", "-", "--dry-run"),
 			run("queues:\n  - {name: jobs, max-priority: 0, max-ready: "+limit+"}\n", "apply", "-", "--dry-run"),
+			run("", "queue", "update", "jobs", "--max-ready", limit, "--dry-run"), // the next command still finds the backlog
 			run("", "queue", "update", "jobs", "--max-messages", limit, "--overflow", "drop-oldest"),
 		} {
 			require.Equal(t, limit == "10", strings.Contains(r.err, "the new dead letters need up to 17.2"), "command %d: %s", i, r.err)

@@ -93,6 +93,7 @@ func (a *app) queueUpdate() *cobra.Command {
 	}
 	s := addSettings(c, settings.All)
 	force := c.Flags().Bool("force", false, "do not ask before a change that deletes messages permanently")
+	dryRun := c.Flags().Bool("dry-run", false, "only print the warnings, and change nothing")
 	c.SetUsageFunc(usageByPurpose)
 	c.Flag("durability").Hidden = true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -107,14 +108,14 @@ func (a *app) queueUpdate() *cobra.Command {
 			return usagef("queue update: nothing to change was given")
 		}
 		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error { // an answer may take long
-			return a.updateQueue(ctx, conn, args[0], change, a.Keyboard && a.Terminal && !*force)
+			return a.updateQueue(ctx, conn, args[0], change, a.Keyboard && a.Terminal && !*force, *dryRun)
 		})
 	}
 	return a.remote(c)
 }
 
 // updateQueue changes a queue. With asks, the user must first agree to a loss of messages.
-func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change settings.Change, asks bool) error {
+func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change settings.Change, asks, dryRun bool) error {
 	info, err := conn.Queue(ctx, name)
 	if err != nil {
 		return err
@@ -125,19 +126,22 @@ func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, c
 	} else if err != nil {
 		return err
 	}
-	if !asks {
+	if !asks || dryRun {
 		a.sayAll("Warning", u.Losses)
 	} else if err := a.confirmLosses(ctx, u.Losses); err != nil {
 		return err
 	}
-	if err := u.Apply(ctx, conn); err != nil {
+	done := "updated"
+	if dryRun {
+		done = "would be updated"
+	} else if err := u.Apply(ctx, conn); err != nil {
 		return err
 	}
 	a.sayAll("Note", u.Notes)
 	if a.json() && u.Deletes > 0 {
-		return printJSON(a.Out, map[string]any{"queue": name, "done": "updated", "deletes": u.Deletes})
+		return printJSON(a.Out, map[string]any{"queue": name, "done": done, "deletes": u.Deletes})
 	}
-	return a.done("queue", name, "updated")
+	return a.done("queue", name, done)
 }
 
 // confirmLosses returns an error unless there are no losses, or the user agrees to them.
