@@ -203,11 +203,13 @@ func (t *timed) sets() [3]*btree.BTreeG[due] {
 // checkMessages counts messages, and checks that each has its own sequence number, up to sequences, and a
 // body.
 func (s *checker) checkMessages(h *messages, sequences uint64) (t tally, err error) {
-	seen := map[uint64]bool{} // not for packed messages: the format of their list makes the numbers ascend
+	// seen has a bit for each sequence number, because there can be millions. It leaves out the packed lists, whose
+	// format makes the numbers ascend.
+	seen := map[uint64]uint64{}
 	// see checks and counts any message. Its time can be ahead of the state only in machine versions whose wall
 	// clock can go back.
 	see := func(sequence, index uint64, position, size uint32, wall int64) bool {
-		if seen[sequence] || sequence == 0 || sequence > sequences {
+		if seen[sequence/64]&(1<<(sequence%64)) != 0 || sequence == 0 || sequence > sequences {
 			err = fmt.Errorf("sequence number %d of %d is duplicate or invalid", sequence, sequences)
 		} else if _, fault := s.bodies.Get(index, position); fault != nil {
 			err = fault
@@ -219,7 +221,7 @@ func (s *checker) checkMessages(h *messages, sequences uint64) (t tally, err err
 	}
 	visit := func(sequence uint64, m message) bool {
 		good := see(sequence, m.index, m.position, m.size, m.wall.int64())
-		seen[sequence] = true
+		seen[sequence/64] |= 1 << (sequence % 64)
 		return good
 	}
 	for _, walk := range []func(){

@@ -187,3 +187,35 @@ func TestPackingCountsOnlyForMemoryAndOnlyFromVersion9(t *testing.T) {
 	require.Positive(t, memory())
 	require.LessOrEqual(t, memory(), packed, "a purge must raise no alarm")
 }
+
+// A start checks the state, and must not need more memory for that than the packed letters take.
+func TestTheCheckKeepsLittleMemoryForEachMessage(t *testing.T) {
+	const messages = 10 * api.MaxItems
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.create("q", messages, api.QueueOptions{})
+	for range 10 { // leases are read without allocations
+		w.ok(&command.Take{OpHeader: w.op(), Queue: "q", MaxMessages: api.MaxItems, QueueLease: true})
+	}
+	var before, after runtime.MemStats
+	q := w.stored("q")
+	runtime.ReadMemStats(&before)
+	_, err := (&checker{&w.s.view}).checkMessages(q.messages, q.sequences)
+	runtime.ReadMemStats(&after)
+	require.NoError(t, err)
+	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(5*messages))
+}
+
+func TestLettersGrowByAMoveBehindNewerMessages(t *testing.T) {
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.text = func(int) string { return "" }
+	for _, name := range []string{"a", "b"} {
+		w.create(name, 1000, api.QueueOptions{})
+		w.settle(name, 1, api.ActionReject, 0)
+	}
+	w.create("q", 2000, api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(1)}})
+	w.create("to", 1, api.QueueOptions{})
+	require.False(t, w.s.MoveUnpacks("q.dlq", w.stored("to").id))
+	w.move("a.dlq", "to")
+	w.move("b.dlq", "to")
+	require.True(t, w.s.MoveUnpacks("q.dlq", w.stored("to").id), "each has an entry in the index of IDs")
+}

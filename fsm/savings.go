@@ -103,7 +103,7 @@ func (s *view) MoveUnpacks(from string, to uint64) bool {
 	source, hasSource := s.queues.Get(id)
 	target, hasTarget := s.queues.Get(to)
 	return hasSource && hasTarget && s.version.PacksPages() && source.packedCounts()[countMessages] > 0 &&
-		(target.jobs.Messages() > 0 || target.usesSubqueues())
+		(target.jobs.Messages() > 0 || target.usesSubqueues() || target.ids.strayCount() >= pages.PackFrom)
 }
 
 // usable returns savings if every replica has them, and otherwise none.
