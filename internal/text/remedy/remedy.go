@@ -107,7 +107,7 @@ var losses = map[string]string{
 	"cluster remove":  "This removes the node permanently: the cluster loses its vote, and never uses its data again.",
 	"cluster recover": "This starts again from the data of one node. What only other nodes have is lost.",
 	"shard recover":   "This starts the shard again from the replicas that are left. What only the lost nodes have is lost.",
-	"--dedup-ids":     "It also deletes those that HTTP and SQS clients hold, and lets duplicates of earlier messages through.",
+	"--dedup-ids":     "It also permanently deletes those that HTTP and SQS clients hold, and lets duplicates of earlier messages through.",
 	"--reset":         "The counts and errors of earlier attempts are lost.",
 }
 
