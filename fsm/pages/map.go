@@ -65,7 +65,7 @@ func (m *Map[V]) Set(key uint64, v V) (old V, replaced bool) {
 		p = m.add(key / perPage)
 	}
 	if p.has(key) {
-		at := &p.slots[p.from+p.rank(key)]
+		at := &p.live()[p.rank(key)]
 		old, *at = *at, v
 		return old, true
 	}
@@ -202,7 +202,7 @@ const perPage = 32
 type page[V any] struct {
 	owner uint64 // only the Map with this owner may change the page
 	used  uint32 // bit n: the n-th key is in the map
-	from  int    // index of the first value in slots
+	from  int32  // index of the first value in slots; with an int, a page would take 64 bytes and not 48
 	slots []V    // zero outside of that part, so that removed values are freed
 	block *Block // in place of slots, if the page is packed
 }
@@ -214,7 +214,7 @@ func (p *page[V]) rank(key uint64) int { return bits.OnesCount32(p.used & (bit(k
 func (p *page[V]) len() int            { return bits.OnesCount32(p.used) }
 func (p *page[V]) first() uint64       { return uint64(bits.TrailingZeros32(p.used)) }
 func (p *page[V]) last() uint64        { return uint64(bits.Len32(p.used) - 1) }
-func (p *page[V]) live() []V           { return p.slots[p.from : p.from+p.len()] }
+func (p *page[V]) live() []V           { return p.slots[p.from:][:p.len()] }
 
 // insert adds a key that is not in the page.
 func (p *page[V]) insert(key uint64, v V) {
@@ -224,13 +224,13 @@ func (p *page[V]) insert(key uint64, v V) {
 	}
 	// Open a gap at rank i. Move the lower values down if there is no free slot behind the values, or if
 	// the key is the new first one and a slot before them is free. Otherwise move the higher values up.
-	if p.from+n == len(p.slots) || (i == 0 && p.from > 0) {
+	if int(p.from)+n == len(p.slots) || (i == 0 && p.from > 0) {
 		p.from--
-		copy(p.slots[p.from:], p.slots[p.from+1:p.from+1+i])
+		copy(p.slots[p.from:], p.slots[p.from+1:][:i])
 	} else {
-		copy(p.slots[p.from+i+1:], p.slots[p.from+i:p.from+n])
+		copy(p.slots[int(p.from)+i+1:], p.live()[i:])
 	}
-	p.slots[p.from+i] = v
+	p.slots[int(p.from)+i] = v
 	p.used |= bit(key)
 }
 

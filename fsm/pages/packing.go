@@ -135,7 +135,7 @@ func (m *Map[V]) values(p *page[V]) []V {
 // value returns one value of a page.
 func (m *Map[V]) value(p *page[V], rank int) V {
 	if p.block == nil {
-		return p.slots[p.from+rank]
+		return p.live()[rank]
 	}
 	var v [1]V
 	m.packing.packer.Unpack(p.block, rank, v[:])
