@@ -55,14 +55,14 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 				return uses[limit.BacklogMemory]
 			}
 			require.False(t, use(alarm/2).High())
-			near := use(alarm - 9000)
+			near := use(alarm - 18_000)
 			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
 			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
 			require.NoError(t, send("payments"))
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)
 
-			heap(alarm - 100)
+			heap(alarm - 15_000) // a snapshot would copy 80 bytes of each ID
 			require.ErrorContains(t, send("payments"), "queue payments is held, because its deduplication IDs")
 			require.NoError(t, send("other"))
 			for _, text := range []string{fmt.Sprint(s.a.HeldQueues(0)), s.reasons("payments")[api.ExplainHeld]} {

@@ -18,6 +18,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Budget has the pools of a node and the shares of its replicas. Its methods may be called from any goroutine.
@@ -44,7 +45,8 @@ type Budget struct {
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
 	heapShort, heapHigh, heapFull atomic.Bool
-	heapLeft                      atomic.Int64 // see Share.HeapLeft
+	heapLive, heapLeft            atomic.Int64 // see Share.Heap
+	peakSince                     time.Time    // when the heap reached three quarters of its limit; zero: it is below
 }
 
 // Options are the limits of a node.

@@ -2,6 +2,8 @@ package budget
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -50,6 +52,28 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 	}{{599, false}, {600, true}, {550, true}, {549, false}, {599, false}} {
 		require.Equal(t, step.full, b.NoteHeap(step.live, 800), step.live)
 	}
+}
+
+func TestABriefPeakBesideALargeBacklogRaisesNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(Options{Memory: 800})
+		only := join(b, false)
+		update(only, Usage{Messages: 300})
+		for i, step := range []struct {
+			seconds, live int64
+			full          bool
+		}{
+			{0, 699, false}, {29, 699, false}, {1, 599, false}, // a peak
+			{1, 600, false}, {29, 600, false}, {1, 600, true}, {1, 550, true}, {1, 549, false}, // it lasts
+			{1, 700, true}, {1, 600, true}, // it is too high
+		} {
+			time.Sleep(time.Duration(step.seconds) * time.Second)
+			require.Equal(t, step.full, b.NoteHeap(step.live, 800), "step %d", i)
+			if _, room := only[0].Rooms(0, MemoryRoom(400, 300)); step.live >= 600 {
+				require.Zero(t, room.Free, "holds do not wait")
+			}
+		}
+	})
 }
 
 func TestSizesFollowTheReplicas(t *testing.T) {

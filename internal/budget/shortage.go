@@ -140,25 +140,34 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 	return is, timeToFill(unused, memoryFillRate), room
 }
 
+// Snapshots and scans of a large backlog copy parts of it for a while. Stopping all publishers would not free
+// those copies, and holds already keep every queue from growing. So if messages take one part in peakPart of the
+// memory, the heap may stay between the two marks of NoteHeap for peakMax.
+const (
+	peakPart = 4
+	peakMax  = 30 * time.Second
+)
+
 // NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
 // publishes: from three quarters of the limit on. With several replicas, only those above an equal share
 // must then, and all from seven eighths on. Each lasts until a sixteenth of the limit is free again, which a
-// held backlog leaves.
+// held backlog leaves. Only one goroutine may call it.
 func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	hold := func(on *atomic.Bool, mark int64) bool {
 		is := live >= mark || (on.Load() && live >= mark-limit/16)
 		on.Store(is)
 		return is
 	}
-	var messages int64
+	var messages, histories int64
 	for _, s := range b.all() {
 		u := s.usage.Load()
 		fills := u.Messages + limit - limit/4 - live
 		s.fillsHeap.Store(fills)
 		s.ownHeap.Store(max(1, fills+u.Histories-u.Ahead))
 		messages += u.Messages
+		histories += u.Histories - u.Ahead
 	}
-	if b.Memory > 0 && !b.heapHigh.Load() {
+	if b.Memory > 0 && !b.heapHigh.Load() && b.peakSince.IsZero() {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
 		free, most := limit-limit/4-live, b.Memory/connectionsPart
 		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier. With
@@ -176,9 +185,20 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	if b.Replicas() > 1 {
 		stopsAll = limit - limit/8
 	}
+	b.heapLive.Store(live)
 	b.heapLeft.Store(max(0, stopsAll-live))
 	hold(&b.heapShort, limit-limit/4-limit/16)
-	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
+	if live < limit-limit/4 {
+		b.peakSince = time.Time{}
+	} else if b.peakSince.IsZero() {
+		b.peakSince = time.Now()
+	}
+	full = hold(&b.heapFull, limit-limit/8)
+	mayPass := b.Memory > 0 && messages+histories >= b.Memory/peakPart && time.Since(b.peakSince) < peakMax
+	if mayPass && !full && !b.heapHigh.Load() {
+		return false
+	}
+	high := hold(&b.heapHigh, limit-limit/4)
 	return full || (high && b.Replicas() <= 1)
 }
 

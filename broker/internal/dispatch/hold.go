@@ -31,8 +31,8 @@ const (
 
 	crowdedPart = 8 // see HeldQueue.CrowdedOut
 
-	idsPart  = 4 // a queue leaves this part of the memory of its deduplication IDs free in a short heap
-	idsLeast = 4 // reserves, which is a sixteenth of the node: fewer IDs are not the reason for a full heap
+	idsCopied = 5 // eighths of the memory of deduplication IDs, which are copied if they change during a snapshot
+	idsLeast  = 4 // reserves, which is a sixteenth of the node: fewer IDs are not the reason for a full heap
 )
 
 // rooms has the room of a group at one moment.
@@ -40,12 +40,17 @@ type rooms struct {
 	disk, memory budget.Room
 	spare        int64 // the memory that messages can still take before an alarm
 	heapShort    bool  // a queue needs more memory from its first message on, beside that of the message
-	heapLeft     int64 // see Share.HeapLeft
+	heapLeft     int64 // see Share.Heap
 }
 
 // blamesIDs reports whether deduplication IDs with so much memory are a main reason for a full heap.
 func (r rooms) blamesIDs(memory uint64) bool {
 	return int64(memory) > max(idsLeast*r.memory.Reserve, r.memory.Used)
+}
+
+// holdsIDs reports whether the heap lacks the room for a snapshot of deduplication IDs with so much memory.
+func (r rooms) holdsIDs(memory uint64) bool {
+	return r.blamesIDs(memory) && r.heapLeft < int64(memory)/8*idsCopied
 }
 
 // rule returns which queues are held for a kind of publisher.
@@ -63,7 +68,7 @@ func (r rooms) rule(who budget.Publisher) fsm.HoldRule {
 			return api.CauseDisk
 		case r.memory.Holds(int64(b.Memory), int64(idle.Memory), who), r.memory.HoldsLeak(b.LeakOf), r.heapShort && b.LeakOf > 0:
 			return api.CauseMemory
-		case r.heapShort && r.blamesIDs(b.IDs) && r.heapLeft < int64(b.IDs/idsPart):
+		case r.holdsIDs(b.IDs):
 			return api.CauseMemory
 		}
 		return api.CauseNone
@@ -95,8 +100,10 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), alone)
 	r.memory.Used += d.overhead.histories // the backlogs of queues include them
 	r.heapShort, r.spare = share.HeapShort(), share.BeforeAlarm(d.node.o.BacklogLimit, used)
-	r.heapLeft = share.HeapLeft()
-	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort) && d.alarms() == 0
+	var live int64
+	live, r.heapLeft = share.Heap()
+	mostIDs := uint64(max(0, live-r.memory.Used))
+	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort || r.holdsIDs(mostIDs)) && d.alarms() == 0
 }
 
 func storesMessages(k command.Kind) bool {
@@ -317,14 +324,15 @@ func (d *Dispatcher) Held() []HeldQueue {
 		return cmp.Or(cmp.Compare(b.Backlog.Bytes, a.Backlog.Bytes), cmp.Compare(a.ID, b.ID))
 	})
 	for i := range all {
-		all[i].CrowdedOut = all[i].Cause == largest.Cause && all[i].Backlog.Bytes < largest.Backlog.Bytes/crowdedPart
+		all[i].CrowdedOut = all[i].ID != largest.ID && all[i].Cause == largest.Cause && all[i].Backlog.Bytes < largest.Backlog.Bytes/crowdedPart
 	}
 	return all
 }
 
 // IDsHeldAt returns the least memory of a queue's deduplication IDs that could hold it, if nothing else grows.
 func (d *Dispatcher) IDsHeldAt(ids int64, memory budget.Room) int64 {
-	return max((ids+d.share().HeapLeft())/(idsPart+1)*idsPart, idsLeast*memory.Reserve, memory.Used)
+	_, left := d.share().Heap()
+	return max((ids+left)/(8+idsCopied)*8, idsLeast*memory.Reserve, memory.Used)
 }
 
 // IDsBehindAlarm returns the largest owner of deduplication IDs and the memory of all IDs, if they are a main
