@@ -33,11 +33,11 @@ func withPolledJobs(t *testing.T, jobs int, test func(t *testing.T, s *takeStage
 	})
 }
 
-// pollFor takes the jobs of q for a time, and acks them whenever it holds a batch. With a batch of 0 it acks none.
-func (s *takeStage) pollFor(d, lease time.Duration, batch int) {
+// pollFor takes the jobs of a queue for a time, and acks them whenever it holds a batch. With a batch of 0 it acks none.
+func (s *takeStage) pollFor(queue string, d, lease time.Duration, batch int) {
 	var held []client.Settlement
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		taken, err := s.near.Take(s.t.Context(), "q", client.TakeOptions{Max: 50, Wait: 5 * time.Second, Lease: lease})
+		taken, err := s.near.Take(s.t.Context(), queue, client.TakeOptions{Max: 50, Wait: 5 * time.Second, Lease: lease})
 		require.NoError(s.t, err)
 		require.Empty(s.t, s.a.Alarms(0))
 		for i := range taken {
@@ -60,10 +60,10 @@ func TestPollersThatNeverAckRaiseNoAlarmIn20Minutes(t *testing.T) {
 	for _, lease := range []time.Duration{3 * time.Minute, time.Hour} {
 		withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
 			paced := func() float64 { return gathered(t, s.a.QueueMetrics())["ferry_queue_paced q"] }
-			s.pollFor(8*time.Second, lease, 0)
+			s.pollFor("q", 8*time.Second, lease, 0)
 			require.EqualValues(t, 1, paced())
 			for range 20 {
-				s.pollFor(time.Minute, lease, 0)
+				s.pollFor("q", time.Minute, lease, 0)
 				_, err := s.near.Publish(t.Context(), "neighbour", client.Message{})
 				require.NoError(t, err)
 			}
@@ -75,9 +75,9 @@ func TestPollersThatNeverAckRaiseNoAlarmIn20Minutes(t *testing.T) {
 
 func TestARepairedPollerThatAcksInBatchesGetsFullSpeed(t *testing.T) {
 	withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
-		s.pollFor(8*time.Second, time.Minute, 0)
+		s.pollFor("q", 8*time.Second, time.Minute, 0)
 		require.Contains(t, s.reasons("q"), api.ExplainPaced)
-		s.pollFor(100*time.Second, time.Hour, 1000)
+		s.pollFor("q", 100*time.Second, time.Hour, 1000)
 		require.Zero(t, s.queue().Ready)
 	})
 }
@@ -89,7 +89,7 @@ func TestHealthyPollersAreNotPaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
-				s.pollFor(3*time.Second, time.Hour, c.batch)
+				s.pollFor("q", 3*time.Second, time.Hour, c.batch)
 				require.GreaterOrEqual(t, s.queue().Acked, uint64(12_000))
 			})
 		})
@@ -124,4 +124,22 @@ func TestJobsThatArePutOffArePacedOnlyIfTheyDoNotFit(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPollersOfDeadLettersThatNeverAckRaiseNoAlarm(t *testing.T) {
+	withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
+		_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
+			return client.Permanent(errBadDeploy)
+		}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		require.Zero(t, s.queue().Ready)
+		s.pollFor("q.dlq", 8*time.Second, time.Hour, 0)
+		require.Contains(t, s.reasons("q.dlq"), api.ExplainPaced)
+		t.Log(s.a.HeldQueues(0))
+		require.NoError(t, s.near.DeleteQueue(t.Context(), "q"))
+		time.Sleep(time.Minute)
+		_, err = s.near.Publish(t.Context(), "neighbour", client.Message{})
+		require.NoError(t, err, "no timer of the pacing is left")
+	})
 }

@@ -118,7 +118,7 @@ func (e *explainer) pacing() {
 
 // noteFailure lists a queue for Activity.Failed.
 func (w *work) noteFailure(q *queue) {
-	if n := len(w.failed); q.source == 0 && (n == 0 || w.failed[n-1] != q.id) {
+	if n := len(w.failed); n == 0 || w.failed[n-1] != q.id {
 		w.failed = append(w.failed, q.id)
 	}
 }
@@ -142,7 +142,7 @@ type Failures struct {
 
 func (s *view) Failures(queueID uint64) Failures {
 	q, ok := s.queues.Get(queueID)
-	if !ok || !s.version.PacesFailures() {
+	if !ok || !s.version.PacesFailures() || (q.source != 0 && !s.version.PacksPages()) { // unpacked letters hardly grow
 		return Failures{}
 	}
 	b := s.backlogOf(q)
