@@ -85,7 +85,7 @@ func askSettings(t *task) (*form.Form, error) {
 	q, err := t.queue()
 	f := t.settingsForm(&q)
 	if t.losses != nil {
-		f.Loss = "Nothing is saved yet, because this change can delete messages." + settingNotes(t.losses)
+		f.Loss = "Nothing is saved yet, because this change can delete messages or fill a node." + settingNotes(t.losses)
 		f.Sections = slices.Insert(f.Sections, 0, form.Section{Fields: []form.Field{t.typedField(q.Name)}})
 	}
 	return f, err
@@ -94,7 +94,11 @@ func askSettings(t *task) (*form.Form, error) {
 // settingNotes returns the notes of package settings as sentences, each with a space before it.
 func settingNotes(notes []string) (text string) {
 	for _, note := range notes {
-		text += " With " + strings.TrimPrefix(note, "--") + "."
+		if setting, named := strings.CutPrefix(note, "--"); named {
+			text += " With " + setting + "."
+		} else {
+			text += " Note: " + note + "."
+		}
 	}
 	return text
 }

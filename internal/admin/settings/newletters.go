@@ -10,8 +10,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A length limit turns a backlog into dead letters, which take more memory. No hold or alarm stops that, so the
-// user is warned before.
+// A length limit turns a backlog into dead letters, which take more memory and disk space. No hold or alarm
+// stops that, so the user is warned before.
 
 // Sizes in a node, as in docs/operations/storage.md.
 const (
@@ -47,7 +47,7 @@ func (l *NewLetters) Add(q *client.QueueInfo, e Effect) {
 	l.byShard[shard] = c
 }
 
-// Warnings returns a warning if the letters may not fit into the memory of a node.
+// Warnings returns a warning if the letters may not fit into the memory or the disk of a node.
 func (l *NewLetters) Warnings(ctx context.Context, conn *client.Conn) []string {
 	if l.all < packedFrom {
 		return nil
@@ -62,19 +62,24 @@ func (l *NewLetters) Warnings(ctx context.Context, conn *client.Conn) []string {
 func (l *NewLetters) warningsFor(cluster *client.ClusterInfo) []string {
 	size := func(n uint64) any { return bytesize.Bytes(n).Rounded() }
 	for _, u := range cluster.Usage {
-		need := l.memoryOn(u.Node, cluster.Groups)
+		need, disk := l.sizeOn(u.Node, cluster.Groups)
 		if u.MemoryLimit > 0 && need > u.MemoryLimit/harmlessPart && u.MemoryBytes+need > u.MemoryLimit/messagesPart {
 			return []string{fmt.Sprintf("the new dead letters need up to %s of memory, and node %s already uses %s of %s. "+
 				"That can stop all publishers, or get the node killed. "+
 				"Give the nodes more memory first, or lower the limit in steps, and handle the dead letters after each",
 				size(need), u.Node, size(u.MemoryBytes), size(u.MemoryLimit))}
 		}
+		if u.DiskTotal > 0 && disk > u.DiskFree {
+			return []string{fmt.Sprintf("the new dead letters need up to %s of disk space, and node %s has %s free. "+
+				"That can stop all publishers. Add disk space first, or lower the limit in steps, and handle the dead letters after each",
+				size(disk), u.Node, size(u.DiskFree))}
+		}
 	}
 	return nil
 }
 
-// memoryOn returns the memory of the letters in the replicas of a node.
-func (l *NewLetters) memoryOn(node string, groups []client.GroupInfo) (bytes uint64) {
+// sizeOn returns the memory and the disk space of the letters in the replicas of a node.
+func (l *NewLetters) sizeOn(node string, groups []client.GroupInfo) (memory, disk uint64) {
 	for _, g := range groups {
 		if !slices.ContainsFunc(g.Members, func(m client.MemberInfo) bool { return m.Node == node }) {
 			continue
@@ -83,7 +88,8 @@ func (l *NewLetters) memoryOn(node string, groups []client.GroupInfo) (bytes uin
 		if g.MachineVersion < packingVersion {
 			c.packed = 0
 		}
-		bytes += c.packed*packedLetterBytes + (c.all-c.packed)*unpackedLetterBytes
+		memory += c.packed*packedLetterBytes + (c.all-c.packed)*unpackedLetterBytes
+		disk += c.all * unpackedLetterBytes
 	}
-	return bytes
+	return memory, disk
 }

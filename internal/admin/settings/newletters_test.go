@@ -15,11 +15,12 @@ func TestALengthLimitWarnsOnlyIfItsLettersMayNotFit(t *testing.T) {
 	for name, c := range map[string]struct {
 		was             queue
 		queues, version int
-		used            uint64
+		used, disk      uint64
 		warns           bool
 	}{
 		"a million":             {was: queue{Ready: 1e6}},
 		"a full node":           {was: queue{Ready: 1e7}, warns: true},
+		"a full disk":           {was: queue{Ready: 1e6}, disk: 100 << 20, warns: true},
 		"deleted":               {was: queue{Ready: 1e7, Rules: client.QueueRules{DropDeadLetters: true}}},
 		"refusing":              {was: queue{Ready: 1e7, Rules: client.QueueRules{RefuseWhenFull: true}}},
 		"on other nodes":        {was: queue{Ready: 1e7, Shard: "far"}},
@@ -39,7 +40,7 @@ func TestALengthLimitWarnsOnlyIfItsLettersMayNotFit(t *testing.T) {
 			}
 		}
 		warnings := letters.warningsFor(&client.ClusterInfo{
-			Usage: []client.NodeUsage{{Node: "unlimited"}, {Node: "n1", MemoryBytes: cmp.Or(c.used, 35<<20), MemoryLimit: 256 << 20}},
+			Usage: []client.NodeUsage{{Node: "unlimited"}, {Node: "n1", MemoryBytes: cmp.Or(c.used, 35<<20), MemoryLimit: 256 << 20, DiskFree: c.disk, DiskTotal: c.disk}},
 			Groups: []client.GroupInfo{
 				{MachineVersion: cmp.Or(c.version, 9), Members: []client.MemberInfo{{Node: "n1"}}},
 				{MachineVersion: 9, Shard: "far", Members: []client.MemberInfo{{Node: "unlimited"}}},

@@ -321,7 +321,11 @@ func (a *app) queuePurge() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, map[string]any{"queue": args[0], "done": "purged", "messages": n})
 			}
-			_, err = fmt.Fprintf(a.Out, "queue %s purged: %s\n", args[0], api.Count(n, "message"))
+			gone := api.Count(n, "message")
+			if *ids {
+				gone += ", and its deduplication IDs"
+			}
+			_, err = fmt.Fprintf(a.Out, "queue %s purged: %s\n", args[0], gone)
 			return err
 		})
 	}
