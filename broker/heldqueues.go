@@ -287,7 +287,7 @@ func (r *heldReport) lengthLimit() api.Remedy {
 	q, rules, update := &r.queue, r.queue.Rules.OrNone(), remedy.Ferry("queue update", r.Name)
 	half := max(1, messagesIn(q)/2)
 	length := strconv.FormatUint(half, 10)
-	keepsOverflow := q.Topic != "" || q.DeadLetterTarget != "" || rules.DeadLetterRoute.Set || (!rules.DropDeadLetters && !r.version.KnowsKeepRejected())
+	keepsOverflow := q.Topic != "" || q.DeadLetterTarget != "" || rules.DeadLetterRoute.Set || (!rules.DropDeadLetters && !r.version.Knows(api.RuleKeepRejected))
 	switch {
 	case q.Required: // no limit lets it miss a message
 		return r.offer("If its subscriber is gone for good, end this required subscription.", remedy.Ferry("queue delete", r.Name), "")

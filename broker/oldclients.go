@@ -153,7 +153,7 @@ func (in *intake) checkOldChange(queue string, c *api.QueueChange) error {
 	// wait-for-retry is no key of a policy, so the loop above misses it. An exclusive queue gets it if the policy's
 	// key retry delays failed messages, and a label records that. The change keeps such a key (HasBackoffKey) but
 	// drops the record, so the client has left the setting out.
-	case gap.has(command.VersionWaitForRetry) && was.WaitsForRetry() && !next.WaitsForRetry() && next.HasBackoffKey():
+	case gap.has(command.VersionOf(api.RuleWaitForRetry)) && was.WaitsForRetry() && !next.WaitsForRetry() && next.HasBackoffKey():
 		return errOldClient("the setting wait-for-retry of the queue's policy")
 	case !gap.has(versionQuorum): // the cases below concern only that version
 	// A quorum queue without MaxPriority uses FerryMQ's own priorities. An old client does not know that, and sets

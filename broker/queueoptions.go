@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/queuerule"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -80,21 +81,8 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 	if code, text := c.Fault(); code != api.CodeOK {
 		return refuse(code, "%s", text)
 	}
-	// Some options need a later machine version. The highest comes first, because it includes the others.
-	if c.NamesDispatchQuota() {
-		return in.require(command.VersionDispatchQuota, "a dispatch rate per minute or hour")
-	}
-	if c.NamesKeepRejected() {
-		return in.require(command.VersionKeepRejected, "keep-rejected")
-	}
-	if c.NamesTenantMaxLeased() {
-		return in.require(command.VersionTenantMaxLeased, "tenant-max-leased")
-	}
-	if c.NamesWaitForRetry() {
-		return in.require(command.VersionWaitForRetry, "waiting for retries")
-	}
-	if c.NamesMinAge() {
-		return in.require(command.VersionMinAge, "a minimum age")
+	if r, ok := queuerule.Newest(c); ok {
+		return in.require(command.Version(r.Version), r.Name)
 	}
 	return nil
 }

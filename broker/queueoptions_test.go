@@ -95,7 +95,7 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 		require.Equal(t, api.CodeUnsupported, change(api.QueueChange{Named: api.SettingTTL}))
 		u = s.attach(s.b, "u", 3)
 
-		s.g.raise(command.VersionMinAge)
+		s.g.raise(command.VersionOf(api.RuleMinAge))
 		require.Equal(t, api.CodeDenied, change(api.QueueChange{Options: limit}))
 		require.Equal(t, api.CodeDenied, change(api.QueueChange{Settings: api.QueueSettings{TTLMs: 1, ExpiredDead: true}}))
 		require.Equal(t, api.CodeOK, change(api.QueueChange{Options: limit, Named: api.SettingOverflow}))

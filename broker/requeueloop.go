@@ -66,7 +66,7 @@ func loopAdvice(r fsm.LoopRemedy, queue string, o *api.QueueOptions, policies *a
 			policy.ProtectCommand(policies, int(v), queue, policy.LabelMap(o.Labels))
 	case fsm.LoopNeedsLimit:
 		limit := remedy.Ferry("queue update", queue).Flag("--failure-limit", "10")
-		if o.Rules.DropDeadLetters && v.KnowsKeepRejected() { // an exchange without a route could otherwise delete them
+		if o.Rules.DropDeadLetters && v.Knows(api.RuleKeepRejected) { // an exchange without a route could otherwise delete them
 			limit = limit.Flag("--keep-rejected")
 		}
 		return "They are retried at once, as with a visibility timeout of 0. A failure limit turns them into dead letters:", limit

@@ -20,21 +20,6 @@ const versionKnown = 9
 // versionTakes is the first machine version with takes, watches and queue options.
 const versionTakes = 3
 
-// versionMinAge is the first machine version with QueueOptions.MinAge.
-const versionMinAge = 4
-
-// versionWaitForRetry is the first machine version with QueueOptions.WaitForRetry.
-const versionWaitForRetry = 6
-
-// versionKeepRejected is the first machine version with QueueOptions.KeepRejected.
-const versionKeepRejected = 7
-
-// versionTenantMaxLeased is the first machine version with QueueOptions.TenantMaxLeased.
-const versionTenantMaxLeased = 7
-
-// versionDispatchQuota is the first machine version with QueueOptions.DispatchQuota.
-const versionDispatchQuota = 8
-
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 

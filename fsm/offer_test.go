@@ -84,12 +84,12 @@ func TestOfferIsWhatATakeGets(t *testing.T) {
 			&command.Attach{Session: sessionID("a"), Epoch: 1, Node: "n"}, &command.QueueCreate{OpHeader: x.header(), Queue: "q", Settings: settings})
 		if seed >= 200 && settings.Exclusive {
 			waits := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{WaitForRetry: true}}}
-			x.apply(&command.SetVersion{Version: command.VersionWaitForRetry}, &command.QueueOptions{OpHeader: x.header(), Queue: "q", Change: waits})
+			x.apply(&command.SetVersion{Version: command.VersionOf(api.RuleWaitForRetry)}, &command.QueueOptions{OpHeader: x.header(), Queue: "q", Change: waits})
 		}
 		id, created := x.s.QueueID("q")
 		for i := 0; i < 150 && created; i++ {
 			if limitsTenants && i%30 == 0 {
-				x.apply(&command.SetVersion{Version: command.VersionTenantMaxLeased}, limitTenants(x.header(), x.rng.Uint64N(4)))
+				x.apply(&command.SetVersion{Version: command.VersionOf(api.RuleTenantMaxLeased)}, limitTenants(x.header(), x.rng.Uint64N(4)))
 				x.s = copyOf(t, x.s)
 			}
 			x.step()

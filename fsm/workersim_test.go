@@ -137,8 +137,8 @@ func newWorkerSim(t testing.TB, x situation, v command.Version, breaker bool, se
 	if x.urgent {
 		create.Settings.StarvationGuard = api.StarvationGuardOff
 	}
-	create.Options.Rules.WaitForRetry = x.singleActive && v.WaitsForRetries()
-	create.Options.Rules.KeepRejected = x.keepRejected && v.KnowsKeepRejected()
+	create.Options.Rules.WaitForRetry = x.singleActive && v.Knows(api.RuleWaitForRetry)
+	create.Options.Rules.KeepRejected = x.keepRejected && v.Knows(api.RuleKeepRejected)
 	w.publisher.do(&command.SetVersion{Version: v})
 	w.publisher.ok(create)
 	for n := range x.workers {

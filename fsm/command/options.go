@@ -1,6 +1,7 @@
 package command
 
 import (
+	"github.com/ferrymq/ferrymq/internal/queuerule"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -16,35 +17,11 @@ import (
 // Each method of codec lists its fields once for both directions: it reads them if f.reads is set, and otherwise
 // writes them.
 
-// VersionMinAge is the first version with the option of a minimum age.
-const VersionMinAge Version = 4
+// VersionOf returns the first version with a rule of queuerule.Later.
+func VersionOf(rule api.RuleSet) Version { return Version(queuerule.Version(rule)) }
 
-// KeepsMinAge reports whether queues can have a minimum age, before which no message expires.
-func (v Version) KeepsMinAge() bool { return v >= VersionMinAge }
-
-// VersionWaitForRetry is the first version with the option WaitForRetry.
-const VersionWaitForRetry Version = 6
-
-// WaitsForRetries reports whether an exclusive queue can stop its deliveries while a message waits for a retry.
-func (v Version) WaitsForRetries() bool { return v >= VersionWaitForRetry }
-
-// VersionKeepRejected is the first version with the option KeepRejected.
-const VersionKeepRejected Version = 7
-
-// KnowsKeepRejected reports whether a queue can keep its rejected messages while it drops its overflow.
-func (v Version) KnowsKeepRejected() bool { return v >= VersionKeepRejected }
-
-// VersionTenantMaxLeased is the first version with the option TenantMaxLeased.
-const VersionTenantMaxLeased Version = 7
-
-// LimitsTenantLeases reports whether a fair queue can limit the leased messages of each tenant.
-func (v Version) LimitsTenantLeases() bool { return v >= VersionTenantMaxLeased }
-
-// VersionDispatchQuota is the first version with the option DispatchQuota.
-const VersionDispatchQuota Version = 8
-
-// KnowsQuotas reports whether a dispatch rate can be per minute or per hour.
-func (v Version) KnowsQuotas() bool { return v >= VersionDispatchQuota }
+// Knows reports whether queues can have a rule of queuerule.Later.
+func (v Version) Knows(rule api.RuleSet) bool { return v >= VersionOf(rule) }
 
 // RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
 // age counts from then, and its deliveries say that it was moved.
