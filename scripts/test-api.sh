@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 commit=$1
-packages="client client/definitions design ferrytest transport/api transport/access"
+packages="client client/definitions design ferrytest transport/api transport/access transport/table"
 apidiff=golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 
 dir=$(mktemp -d)
