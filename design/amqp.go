@@ -44,6 +44,11 @@ func (s *Setup) policySteps() []Step {
 	if len(rest) > 0 {
 		steps = append(steps, Step{"When the queue is declared, add the settings that no policy has.", withOptions(remedy.Ferry("queue update", s.Queue), rest)})
 	}
+	if s.Needs.Acks() {
+		limit := settings.ByFlag("failure-limit")
+		steps = append(steps, Step{"An operator policy such as protect can lower the failure limit, so that messages are dead-lettered sooner than planned. In that case, set the limit on the declared queue.",
+			remedy.Ferry("queue update", s.Queue).Flag("--failure-limit", limit.Format(limit.Get(s.queue(s.Settings)))).String()})
+	}
 	return steps
 }
 

@@ -1,25 +1,29 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
 
-// TestCommandsOfPages checks that every command in the pages for users and in the advice of
-// `ferry choose` exists, and accepts the flags and arguments given there. Commands for a cluster run
+// TestCommandsOfPages checks that every command in the pages for users exists,
+// and accepts the flags and arguments given there. Commands for a cluster run
 // until they find that there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
 	var texts, lines []string
-	for _, p := range design.Patterns {
-		texts = append(texts, p.Command)
-	}
 	for _, page := range []string{"README.md", "docs/guides/choosing.md", "docs/reference/errors.md", "docs/guides/go-client.md", "docs/reference/queue-settings.md", "docs/reference/server.md", "docs/reference/first-users.md", "docs/reference/backpressure.md", "docs/reference/shards.md", "docs/operations/clustering.md", "docs/operations/scaling.md", "docs/operations/tls.md", "docs/operations/recovery.md", "docs/operations/upgrade.md", "docs/operations/systemd.md", "docs/operations/kubernetes.md", "docs/operations/storage.md", "docs/operations/monitoring.md", "docs/internals/replication.md", "docs/guides/schedules.md", "docs/reference/schedules.md", "docs/reference/retries.md", "docs/reference/exchanges.md", "docs/reference/go-client.md", "docs/reference/policies.md", "docs/reference/tracing.md", "docs/guides/work-queues.md", "docs/guides/retries.md", "docs/guides/dead-letters.md", "docs/guides/publish-subscribe.md", "docs/guides/request-reply.md", "docs/guides/ordering.md", "docs/guides/ttl-and-delays.md", "docs/guides/exactly-once.md", "docs/guides/backpressure.md", "docs/reference/semantics.md", "docs/reference/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
@@ -58,6 +62,71 @@ func TestCommandsOfPages(t *testing.T) {
 				want = ExitOK
 			}
 			assert.Equal(t, want, r.code, "%s: %s", line, r.err)
+		}
+	}
+}
+
+func TestEachRowOfChooseWorksOnAnEmptyCluster(t *testing.T) {
+	t.Parallel()
+	for _, p := range design.Patterns {
+		if len(p.Commands()) == 0 {
+			continue
+		}
+		t.Run(p.Need, func(t *testing.T) {
+			t.Parallel()
+			pasteRow(t, amqptest.Start(t), p)
+		})
+	}
+}
+
+func TestTheRowsOfChooseWorkOneAfterAnother(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	for _, p := range design.Patterns {
+		pasteRow(t, n, p)
+	}
+}
+
+// pasteRow runs the commands of a row as a shell would, and then interrupts its workers.
+func pasteRow(t *testing.T, n *amqptest.Node, p design.Pattern) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	await := func(queue string, is func(client.QueueInfo) bool) {
+		require.Eventually(t, func() bool {
+			q, err := n.Conn.Queue(ctx, queue)
+			return err == nil && is(q)
+		}, time.Minute, 10*time.Millisecond, p.Command)
+	}
+	files := map[string]string{} // paths, by the name in the row
+	for i, line := range p.Commands() {
+		command, background := strings.CutSuffix(line, " & sleep 1")
+		command, file, redirected := strings.Cut(command, " > ")
+		args := throughShell(t, command)
+		for j, arg := range args {
+			args[j] = cmp.Or(files[arg], arg)
+		}
+		run := func() {
+			r := ferryContext(ctx, map[string]string{urlVariable: n.NativeURL}, "", args...)
+			assert.Equal(t, ExitOK, r.code, "%s: %s", line, r.err)
+			assert.NotContains(t, r.err, "Warning", line)
+			if redirected {
+				files[file] = filepath.Join(t.TempDir(), file)
+				assert.NoError(t, os.WriteFile(files[file], []byte(r.out), 0o600))
+			}
+		}
+		switch {
+		case background:
+			workers.Go(run)
+			await(args[1], func(q client.QueueInfo) bool { return q.Consumers > 0 })
+		case args[0] == "consume", args[0] == "reply":
+			require.Len(t, p.Commands(), i+1, "%s blocks the next command", line)
+			paste(t, n, "ferry publish "+args[1]+" work")
+			workers.Go(run)
+			await(args[1], func(q client.QueueInfo) bool { return q.Acked == q.Published })
+		default:
+			run()
 		}
 	}
 }

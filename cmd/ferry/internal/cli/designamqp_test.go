@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
@@ -64,6 +65,10 @@ func TestTheCommandsOfADesignCanBePasted(t *testing.T) {
 			paste(t, native, m[1])
 		}
 		for _, m := range commands.FindAllStringSubmatch(second, -1) {
+			if strings.HasPrefix(m[1], "ferry queue update "+queue+" --failure-limit") {
+				paste(t, native, m[1]) // at n, the policy alone must give this limit
+				continue
+			}
 			paste(t, n, m[1])
 			declareAs(t, n, queue)
 		}
@@ -121,4 +126,17 @@ func TestThePolicyOfADesignMatchesAnyAMQPName(t *testing.T) {
 	q, err := n.Conn.Queue(t.Context(), vhost.Default.Map(name))
 	require.NoError(t, err)
 	require.NotZero(t, q.Settings.Dedup)
+}
+
+func TestDesignSaysHowToKeepItsFailureLimitUnderAnOperatorPolicy(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	out := ferry(t, nil, "", "design", "jobs", "--rate", "20", "--handler", "20ms").out
+	note := regexp.MustCompile(`An operator policy such as protect .*\n\n +(ferry .*)`).FindStringSubmatch(out)
+	require.NotNil(t, note, out)
+	paste(t, n, "ferry policy set protect '.*' '"+policy.Protection.String()+"' --operator")
+	paste(t, n, regexp.MustCompile(`ferry policy set .*`).FindString(out))
+	require.EqualValues(t, 10, declareAs(t, n, "jobs").Settings.FailureLimit)
+	paste(t, n, note[1])
+	require.EqualValues(t, 17, declareAs(t, n, "jobs").Settings.FailureLimit)
 }
