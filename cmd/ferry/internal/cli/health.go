@@ -47,8 +47,8 @@ func (a *app) health() *cobra.Command {
 		answer, err := askReady(ctx, "http://"+local+"/readyz")
 		if err != nil {
 			text := err.Error()
-			if _, unreachable := errors.AsType[*url.Error](err); unreachable && from == fromVariable {
-				text += addressAdvice(httpVariable)
+			if from == fromVariable {
+				text += a.httpAdvice(err)
 			}
 			return errors.New(text) // not wrapped, so that the exit code is 1 for every error
 		}
@@ -56,6 +56,18 @@ func (a *app) health() *cobra.Command {
 		return err
 	}
 	return c
+}
+
+// httpAdvice returns the end of an error's text if nothing answers at the address in httpVariable, or else "".
+func (a *app) httpAdvice(err error) string {
+	if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
+		return ""
+	}
+	if !a.inContainer() {
+		return addressAdvice(httpVariable)
+	}
+	// The image sets the variable, and a health check does not see the node's flags.
+	return "; if the node has another HTTP address from --http or --port, set " + httpVariable + " to that address in the container's environment"
 }
 
 func askReady(ctx context.Context, page string) (string, error) {

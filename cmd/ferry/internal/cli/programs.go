@@ -258,6 +258,9 @@ func (a *app) checkNode(ctx context.Context, host, query string) error {
 	}
 	own, port, _ := net.SplitHostPort(addr)
 	_, err = askReady(ctx, "http://"+net.JoinHostPort(cmp.Or(host, own), port)+"/readyz"+query)
+	if err != nil && host == "" && a.inContainer() {
+		return fmt.Errorf("%w%s", err, a.httpAdvice(err))
+	}
 	return err
 }
 

@@ -107,3 +107,14 @@ func TestOtherVariablesAreNamed(t *testing.T) {
 	require.Contains(t, ferry(t, map[string]string{"FERRY_HTTP": "x"}, "", "health").err, `FERRY_HTTP: "x" is no host:port`)
 	require.Contains(t, ferry(t, map[string]string{"FERRY_TIMEOUT": "soon"}, "", "queue", "list").err, `FERRY_TIMEOUT: "soon"`)
 }
+
+func TestHealthChecksOfAContainerAdviseToSetTheAddress(t *testing.T) {
+	_, nobody, err := ports.Free()
+	require.NoError(t, err)
+	for _, check := range []string{"health", "rabbitmq-diagnostics ping"} {
+		r := ferry(t, imageEnv(t, httpVariable, nobody), "", strings.Fields(check)...)
+		require.NotEqual(t, ExitOK, r.code, check)
+		require.Contains(t, r.err, "set FERRY_HTTP to", check)
+		require.NotContains(t, r.err, "unset", check)
+	}
+}
