@@ -23,6 +23,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
 	"github.com/ferrymq/ferrymq/internal/testkit/smalldisk"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
@@ -279,4 +280,36 @@ func TestShardsChangeOnAFullDisk(t *testing.T) {
 	n, err := Supervise(s.confs[0], s.log, "test")
 	require.NoError(t, err)
 	s.nodes = append(s.nodes, n)
+}
+
+func TestStatusNamesANodeThatIsLowOnDiskAfterItHasHandedOver(t *testing.T) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	s := newSmallCluster(t, store.LogStoreWAL, 200, 300, 300)
+	awaitLow := func(want ...string) {
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			c, err := health.Read(s.Context(), s.conn, false)
+			require.NoError(t, err)
+			var low []string
+			for _, w := range c.Warnings {
+				if w.Kind == warningLowOnDisk {
+					low = append(low, w.Node)
+				}
+			}
+			assert.Equal(t, want, low)
+			assert.NotContains(t, low, c.Groups[0].Leader)
+			assert.True(t, c.Healthy(), c.Problems())
+		}, time.Minute, 50*time.Millisecond)
+	}
+	s.until("n1 leads", func() bool { return s.conn.TransferLeader(t.Context(), "n1") == nil })
+	free, low, err := DiskSpace(s.confs[0])()
+	require.NoError(t, err)
+	other := filepath.Join(filepath.Dir(s.confs[0].Data), "other")
+	require.NoError(t, os.WriteFile(other, make([]byte, free-low-(24<<20)), 0o600))
+	awaitLow("n1")
+	s.awaitReady(true)
+
+	require.NoError(t, os.Remove(other))
+	awaitLow()
 }

@@ -45,3 +45,8 @@ func TestRecoveryIsSaidOnce(t *testing.T) {
 	all := []api.NodeWarning{{Node: "n1", Kind: warningRecovered}, {Node: "n1", Kind: warningMany}, {Node: "n2", Kind: warningMany}, {Node: "n2", Kind: warningRecovered}}
 	require.Len(t, withoutRepeats(all), 3)
 }
+
+func TestEachNodeThatIsLowOnDiskIsNamedOnce(t *testing.T) {
+	n1, n2 := api.NodeWarning{Node: "n1", Kind: warningLowOnDisk}, api.NodeWarning{Node: "n2", Kind: warningLowOnDisk}
+	require.Equal(t, []api.NodeWarning{n1, n2}, withoutRepeats([]api.NodeWarning{n1, n2, n1}))
+}

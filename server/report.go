@@ -16,7 +16,7 @@ const (
 	reportTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
 )
 
-// report is what a node says about itself for the status of the cluster.
+// report is what a node says about itself and the disks of its followers, for the status of the cluster.
 type report struct {
 	Warnings []api.NodeWarning `body:"required"`
 	Usage    api.NodeUsage     // zero from an older build
@@ -24,7 +24,7 @@ type report struct {
 
 // onReport answers requestReport.
 func (n *node) onReport(context.Context, string, []byte) ([]byte, error) {
-	return transport.Marshal(&report{n.warnings(), usageOf(n)}), nil
+	return transport.Marshal(&report{append(n.warnings(), n.lowDiskWarnings()...), usageOf(n)}), nil
 }
 
 // usageOf measures a node. A value that the system does not report stays 0.
@@ -62,5 +62,8 @@ func (a admin) reportsOf(ctx context.Context, nodes []string) (warnings []api.No
 	for _, r := range reports {
 		warnings, usage = append(warnings, r.Warnings...), append(usage, r.Usage)
 	}
+	warnings = slices.DeleteFunc(warnings, func(w api.NodeWarning) bool { // a full disk is a problem of its own
+		return w.Kind == warningLowOnDisk && slices.ContainsFunc(usage, func(u api.NodeUsage) bool { return u.Node == w.Node && u.DiskFull })
+	})
 	return withoutRepeats(warnings), slices.DeleteFunc(usage, func(u api.NodeUsage) bool { return u.Node == "" })
 }

@@ -26,6 +26,7 @@ const (
 	warningMany       = "many_replicas"
 	warningRecovered  = "shard_recovered"
 	warningOtherFiles = "other_files"
+	warningLowOnDisk  = "low_on_disk"
 )
 
 // settingWarnings returns the warnings about settings that do not suit the node's cluster. onRules logs them.
@@ -101,6 +102,19 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	return all
 }
 
+// lowDiskWarnings names the voters that are low on disk in the groups that this node leads. Only a leader
+// knows them. They are not in the metric of warnings, whose alert would name the leader.
+func (n *node) lowDiskWarnings() (all []api.NodeWarning) {
+	for _, g := range n.cluster.Groups() {
+		for _, node := range n.budget.Of(g.ID()).LowNodes() {
+			all = append(all, api.NodeWarning{Node: node, Kind: warningLowOnDisk,
+				Problem: "this node is low on disk space, so it leaves the leadership to others. It still stores new messages, and falls behind when its disk is full",
+				Remedy:  "free space outside its data directory, make its disk larger, or let consumers drain the queues"})
+		}
+	}
+	return withoutRepeats(all)
+}
+
 func (n *node) hasSlowDisk(g *cluster.Group) bool {
 	return slices.Contains(n.broker.Warnings(g.ID()), health.WarningSlowDisk)
 }
@@ -113,12 +127,17 @@ func manyReplicas(count int) string {
 	return fmt.Sprintf("this node has %d replicas, and more than %d make every one slower", count, api.ManyReplicas)
 }
 
-// withoutRepeats keeps only the first warning of the kinds that all nodes have alike.
+// withoutRepeats keeps only the first warning of the kinds that all nodes have alike. It names a node that is low
+// on disk once, however many shards report it.
 func withoutRepeats(all []api.NodeWarning) []api.NodeWarning {
 	said := map[string]bool{}
 	return slices.DeleteFunc(all, func(w api.NodeWarning) bool {
-		again := said[w.Kind]
-		said[w.Kind] = w.Kind == warningToken || w.Kind == warningRecovered
+		key := w.Kind
+		if w.Kind == warningLowOnDisk {
+			key += " " + w.Node
+		}
+		again := said[key]
+		said[key] = w.Kind == warningToken || w.Kind == warningRecovered || w.Kind == warningLowOnDisk
 		return again
 	})
 }

@@ -363,6 +363,22 @@ func (m Mark) Of(total uint64) uint64 {
 	return min(share, uint64(m.Bytes))
 }
 
+// diskLowSuspect is the size below which --disk-low probably has a decimal comma, or lacks its unit.
+const diskLowSuspect = 1 << 10
+
+// DiskLowWarning returns a warning if DiskLow is only a few bytes, as with "2,5%", or else "".
+func (c *Config) DiskLowWarning() string {
+	m := c.DiskLow
+	if m.Bytes == 0 || m.Bytes >= diskLowSuspect {
+		return ""
+	}
+	means := api.Count(int(m.Bytes), "byte")
+	if m.Percent != 0 {
+		means = fmt.Sprintf("the smaller of %s and %d%%, because a comma separates two values", means, m.Percent)
+	}
+	return "--disk-low keeps almost no space free: it means " + means + ". Use a whole percentage such as 3%, or a size such as 1GiB"
+}
+
 // DefaultSnapshotBytes is the default of --snapshot-bytes.
 const DefaultSnapshotBytes = 256 << 20
 

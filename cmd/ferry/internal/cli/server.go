@@ -41,6 +41,9 @@ func (a *app) server() *cobra.Command {
 			return usageError{err}
 		}
 		if *show {
+			if warning := settings.DiskLowWarning(); warning != "" { // a node logs it
+				a.say("Warning: %s.", warning)
+			}
 			_, err := fmt.Fprint(a.Out, settings.Print())
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestServerHelpHasEveryFlagInAGroupAndFitsATerminal(t *testing.T) {
@@ -30,4 +31,12 @@ func TestServerHelpHasEveryFlagInAGroupAndFitsATerminal(t *testing.T) {
 			assert.NotContains(t, groups[f.Name], "Other:", f.Name)
 		}
 	})
+}
+
+func TestDiskLowOfAFewBytesIsAcceptedWithAWarning(t *testing.T) {
+	for mark, warns := range map[string]bool{"2,5%": true, "5": true, "0": false, "5%": false, "5%,1GiB": false, "8MiB": false} {
+		r := ferry(t, nil, "", "server", "--bootstrap-expect", "1", "--disk-low", mark, "--print-config")
+		require.Equal(t, ExitOK, r.code, r.err)
+		require.Equal(t, warns, strings.Contains(r.err, "Warning: --disk-low"), "%s: %s", mark, r.err)
+	}
 }
