@@ -34,7 +34,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
+.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo shop orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -53,6 +53,10 @@ build: ## build bin/ferry
 demo: build ## publish a real file, kill the leader on the way, account for every line
 	go build -o bin/ferry-demo ./jepsen/demo
 	bin/ferry-demo --ferry bin/ferry
+
+shop: build ## watch a shop in the console and cause incidents; Ctrl-C audits it and deletes its data
+	go build -o bin/ferry-orders ./examples/orders/harness
+	bin/ferry-orders shop --ferry bin/ferry
 
 orders: build ## run a shop of nine services on three nodes, kill some of both, and audit it (45 s)
 	go build -o bin/ferry-orders ./examples/orders/harness
@@ -146,6 +150,7 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	CGO_ENABLED=1 go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
 	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
+	go test -tags e2e,long -count=1 ./examples/orders/harness -run '^TestLive'
 	go test -tags e2e,long -count=1 ./cmd/ferry -run '^TestAQuotaHoldsWithAKilledLeader$$'
 	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestANodeThatWasKilledForMemoryStartsAgain$$'
 

@@ -26,6 +26,13 @@ func (r *report) errorf(format string, args ...any) {
 	r.errors = append(r.errors, fmt.Sprintf(format, args...))
 }
 
+func (r report) err() error {
+	if len(r.errors) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%d errors, the first: %s", len(r.errors), r.errors[0])
+}
+
 // steps of an order, by its end: shipped, or the queue of its dead letter.
 var steps = map[string][]string{
 	orders.Shipped:   {orders.Created, orders.Paid, orders.Reserved, orders.Shipped},

@@ -30,7 +30,7 @@ const (
 type customers struct {
 	conn  *client.Conn
 	plan  [][]placement  // by customer
-	stock map[string]int // at the beginning, enough of all items but one
+	stock map[string]int // at the beginning
 
 	mu     sync.Mutex
 	placed map[int]placement // confirmed orders, by ID
@@ -43,13 +43,31 @@ type placement struct {
 	body  []byte
 }
 
-// newCustomers plans count orders within length. The seed determines all of them.
-func newCustomers(conn *client.Conn, seed uint64, count int, length time.Duration) *customers {
+// poison makes the body invalid JSON.
+func (p *placement) poison() { p.body = p.body[:len(p.body)/2] }
+
+var items = []string{"chair", "table", "lamp", "rug", scarce}
+
+// unplannedCustomers returns customers without orders, and with enough stock for count orders.
+func unplannedCustomers(conn *client.Conn, count int) *customers {
 	c := &customers{conn: conn, plan: make([][]placement, customerCount), stock: map[string]int{}, placed: map[int]placement{}}
-	items := []string{"chair", "table", "lamp", "rug", scarce}
 	for _, item := range items {
 		c.stock[item] = 3 * count
 	}
+	return c
+}
+
+// randomOrder returns a valid order.
+func randomOrder(rng *rand.Rand, id, customer int) orders.Order {
+	return orders.Order{
+		ID: id, Customer: fmt.Sprintf("customer-%02d", customer), Item: items[rng.IntN(len(items))],
+		Quantity: 1 + rng.IntN(3), Card: fmt.Sprintf("card-%02d", customer), Express: customer%8 == 0,
+	}
+}
+
+// newCustomers plans count orders within length. The seed determines all of them.
+func newCustomers(conn *client.Conn, seed uint64, count int, length time.Duration) *customers {
+	c := unplannedCustomers(conn, count)
 	c.stock[scarce] = count / 3
 	rng := rand.New(rand.NewPCG(seed, 0))
 	peak := count * peakPercent / 100
@@ -58,10 +76,7 @@ func newCustomers(conn *client.Conn, seed uint64, count int, length time.Duratio
 		at := min(i, max(steady/2, i-peak)) // stays the same during the peak
 		p := placement{after: length * time.Duration(at) / time.Duration(steady)}
 		customer := rng.IntN(customerCount)
-		p.order = orders.Order{
-			ID: i + 1, Customer: fmt.Sprintf("customer-%02d", customer), Item: items[rng.IntN(len(items))],
-			Quantity: 1 + rng.IntN(3), Card: fmt.Sprintf("card-%02d", customer), Express: customer%8 == 0,
-		}
+		p.order = randomOrder(rng, i+1, customer)
 		odd := rng.IntN(oddEvery)
 		switch odd {
 		case 1:
@@ -73,7 +88,7 @@ func newCustomers(conn *client.Conn, seed uint64, count int, length time.Duratio
 		}
 		p.body = orders.JSON(p.order)
 		if odd == 0 {
-			p.body = p.body[:len(p.body)/2]
+			p.poison()
 		}
 		c.plan[customer] = append(c.plan[customer], p)
 	}

@@ -80,6 +80,10 @@ func (s *shop) killNode(ctx context.Context, choose func(leader *nodes.Node) *no
 	if err := sleep(ctx, s.nodeDown); err != nil {
 		return err
 	}
+	return s.startNode(ctx, n)
+}
+
+func (s *shop) startNode(ctx context.Context, n *nodes.Node) error {
 	if err := n.Start(); err != nil {
 		return err
 	}

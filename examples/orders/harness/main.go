@@ -1,7 +1,8 @@
 // Command harness runs the shop of package orders under faults: three nodes, the
 // services as processes, forty customers. It kills nodes and services, lets a
 // provider fail, and then checks from the messages in the queues that every order,
-// cent and item is accounted for.
+// cent and item is accounted for. With the argument "shop" it runs until Ctrl-C, and
+// the user causes the faults (live.go).
 //
 // Start reading at run in run.go. faults.go has the faults, audit.go the checks.
 package main
@@ -23,7 +24,12 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	signal.Ignore(ignoredSignals...)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // by nohup
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	defer stop()
 	if err := command(ctx, os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "orders:", err)
@@ -31,7 +37,7 @@ func main() {
 	}
 }
 
-// command runs one service (`service NAME [flags]`) or the harness (`[flags]`).
+// command runs one service (`service NAME [flags]`), the live shop (`shop [flags]`) or the harness (`[flags]`).
 func command(ctx context.Context, args []string) error {
 	if len(args) > 1 && args[0] == "service" {
 		flags := flag.NewFlagSet("service", flag.ContinueOnError)
@@ -42,6 +48,9 @@ func command(ctx context.Context, args []string) error {
 		}
 		log.SetFlags(log.Ltime | log.Lmicroseconds)
 		return orders.Run(ctx, args[1], *url, orders.Providers(*providers))
+	}
+	if len(args) > 0 && args[0] == "shop" {
+		return runLive(ctx, args[1:])
 	}
 	flags := flag.NewFlagSet("orders", flag.ContinueOnError)
 	o := options{
@@ -62,8 +71,5 @@ func command(ctx context.Context, args []string) error {
 	ctx, cancel := context.WithTimeout(ctx, o.length+5*time.Minute)
 	defer cancel()
 	r, err := run(ctx, o)
-	if err == nil && len(r.errors) > 0 {
-		err = fmt.Errorf("%d errors, the first: %s", len(r.errors), r.errors[0])
-	}
-	return err
+	return errors.Join(err, r.err())
 }

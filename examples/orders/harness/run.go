@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -30,6 +31,7 @@ type options struct {
 	nodeDown    time.Duration // of a killed node
 	mailDown    time.Duration // of the e-mail provider, after the breaker has opened
 	closeByHand bool          // close the breaker by hand instead of waiting for it
+	user        *user         // causes the faults of a live shop; nil: orders and faults are planned
 }
 
 // shop is everything that runs.
@@ -60,6 +62,10 @@ func run(ctx context.Context, o options) (r report, err error) {
 		return r, err
 	}
 	defer func() {
+		if err != nil && errors.Is(context.Cause(ctx), errAborted) {
+			err = errors.Join(errAborted, os.RemoveAll(dir))
+			return
+		}
 		if err == nil && len(r.errors) == 0 {
 			err = os.RemoveAll(dir)
 			return
@@ -88,24 +94,25 @@ func (s *shop) open(ctx context.Context, dir string) (err error) {
 	if s.providers, err = openProviders(); err != nil {
 		return err
 	}
-	if s.cluster, err = nodes.NewCluster(nodes.Options{Binary: s.ferry, Dir: dir}); err != nil {
+	if s.cluster, err = nodes.NewCluster(nodes.Options{Binary: s.ferry, Dir: dir, Start: startProcess}); err != nil {
 		return err
 	}
 	if err := s.cluster.Start(ctx); err != nil {
 		return err
 	}
-	if s.conn, err = client.Dial(ctx, s.cluster.URL(0), client.WithName("harness")); err != nil {
+	if s.conn, err = client.Dial(ctx, s.cluster.URL(0), client.WithName("customers")); err != nil {
 		return err
 	}
 	if err := orders.Declare(ctx, s.conn, s.paymentRate); err != nil {
 		return err
 	}
-	s.customers = newCustomers(s.conn, s.seed, s.count, s.length)
-	for item, n := range s.customers.stock {
-		card := client.Message{Body: orders.JSON(orders.StockCard{Item: item, Left: n})}
-		if _, err := s.conn.Publish(ctx, orders.StockOf(item), card); err != nil {
-			return err
-		}
+	if s.user != nil {
+		s.customers = unplannedCustomers(s.conn, s.count)
+	} else {
+		s.customers = newCustomers(s.conn, s.seed, s.count, s.length)
+	}
+	if err := s.fillStock(ctx); err != nil {
+		return err
 	}
 	s.services = &services{dir: dir, url: s.cluster.URL(1), providers: s.providers.url, running: map[string]*nodes.Process{}, kills: map[string]int{}}
 	if err := s.services.startAll(s.replicas); err != nil {
@@ -122,6 +129,22 @@ func (s *shop) open(ctx context.Context, dir string) (err error) {
 	})
 }
 
+// fillStock publishes the stock cards. It has its own connection, or the console's
+// Flow would show that customers feed the stock.
+func (s *shop) fillStock(ctx context.Context) error {
+	conn, err := client.Dial(ctx, s.cluster.URL(0), client.WithName("inventory"))
+	if err != nil {
+		return err
+	}
+	for item, n := range s.customers.stock {
+		card := client.Message{Body: orders.JSON(orders.StockCard{Item: item, Left: n})}
+		if _, err := conn.Publish(ctx, orders.StockOf(item), card); err != nil {
+			return errors.Join(err, conn.Close())
+		}
+	}
+	return conn.Close()
+}
+
 // work lets customers order while the faults happen, and waits until all orders
 // are finished.
 func (s *shop) work(ctx context.Context) error {
@@ -132,8 +155,12 @@ func (s *shop) work(ctx context.Context) error {
 	defer watcher.Wait()
 	defer stopWatching()
 	working, workCtx := errgroup.WithContext(ctx)
-	working.Go(func() error { return s.customers.order(workCtx) })
-	working.Go(func() error { return s.injectFaults(workCtx) })
+	if s.user != nil {
+		working.Go(func() error { return (&live{shop: s}).serve(workCtx) })
+	} else {
+		working.Go(func() error { return s.customers.order(workCtx) })
+		working.Go(func() error { return s.injectFaults(workCtx) })
+	}
 	if err := working.Wait(); err != nil {
 		return err
 	}
@@ -226,7 +253,7 @@ func (s *services) start(name string) error {
 		return err
 	}
 	args := []string{"service", kindOf(name), "--url", s.url, "--providers", s.providers}
-	p, err := nodes.StartProcess(name, program, args, filepath.Join(s.dir, name+".log"))
+	p, err := startProcess(name, program, args, filepath.Join(s.dir, name+".log"))
 	if err == nil {
 		s.running[name] = p
 	}
@@ -262,6 +289,14 @@ func (s *services) stop(ctx context.Context) error {
 	}
 	clear(s.running)
 	return stopping.Wait()
+}
+
+// startProcess starts a process in its own group. Ctrl-C then reaches only the
+// harness, which needs nodes and services to finish the work.
+func startProcess(_, program string, args []string, logPath string) (*nodes.Process, error) {
+	cmd := exec.Command(program, args...)
+	cmd.SysProcAttr = ownGroup()
+	return nodes.Start(cmd, logPath)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -14,9 +14,9 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
-// The services are this program again.
+// The services and the live shop are this program again.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "service" {
+	if len(os.Args) > 1 && (os.Args[1] == "service" || os.Args[1] == "shop") {
 		main()
 		os.Exit(0)
 	}

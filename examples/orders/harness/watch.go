@@ -52,6 +52,7 @@ func (s *shop) say(format string, args ...any) {
 
 // watch shows the state of the queues: on a terminal as a table, elsewhere as a line
 // every few seconds. It says at once when the leader or the circuit breaker changes.
+// A live shop prints only these changes, because its user types between the lines.
 // Stale reads work without a leader, too.
 func (s *shop) watch(ctx context.Context) {
 	defer s.screen.setTable("")
@@ -73,7 +74,7 @@ func (s *shop) watch(ctx context.Context) {
 		}
 		if s.terminal {
 			s.screen.setTable(table(all))
-		} else if time.Since(printed) >= stateTime {
+		} else if s.user == nil && time.Since(printed) >= stateTime {
 			printed = time.Now()
 			s.say("%d shipped; waiting: %s", all[orders.Shipping].Acked, summary(all))
 		}
