@@ -21,7 +21,7 @@ const (
 	Inventory = "inventory" // paid orders
 	Shipping  = "shipping"  // orders whose goods are reserved
 	Refunds   = "refunds"   // payments to give back
-	Ledger    = "ledger"    // every step of every order; it has no consumer
+	Ledger    = "ledger"    // every step of every order, for the audit
 )
 
 // StockOf returns the queue of an item's stock card.

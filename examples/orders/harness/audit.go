@@ -182,6 +182,9 @@ func (b *books) checkFailures(r *report) {
 		check(e.ID, queueOf[e.Step], e.Failures, reported)
 	}
 	for _, d := range b.dead {
+		if b.live && d.Reason == "failures" && d.Failures > d.limit {
+			continue // a redrive keeps the failures, and adds one
+		}
 		reported := 0
 		if _, reason := b.expected(d.order); d.Reason == "failures" {
 			for _, a := range d.History {

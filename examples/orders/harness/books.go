@@ -21,6 +21,7 @@ type books struct {
 	dead   []deadLetter
 	kills  map[string]int // of the consumers' processes, by queue
 	errors []string       // messages that could not be read
+	live   bool           // a user may have redriven dead letters
 }
 
 type deadLetter struct {
@@ -32,13 +33,16 @@ type deadLetter struct {
 // readBooks reads the records and removes nothing. No service may run any more.
 func (s *shop) readBooks(ctx context.Context) (*books, error) {
 	b := &books{
-		placed: s.customers.placed, stock: s.customers.stock, calls: s.providers.recorded(),
+		placed: s.customers.placed, stock: s.customers.stock, calls: s.providers.recorded(), live: s.user != nil,
 		cards: map[string][]orders.StockCard{}, kills: maps.Clone(s.services.kills), // services are named like their queues
 	}
 	b.kills[orders.Refunds] = b.kills[orders.Payment]
-	err := browse(ctx, s.conn, orders.Ledger, func(m client.BrowsedMessage) { b.ledger = append(b.ledger, read[orders.Entry](b, m)) })
+	ledger, err := s.accounting.ledger(ctx, s.conn)
 	if err != nil {
 		return nil, err
+	}
+	for _, m := range ledger {
+		b.ledger = append(b.ledger, read[orders.Entry](b, m))
 	}
 	for item := range b.stock {
 		err := browse(ctx, s.conn, orders.StockOf(item), func(m client.BrowsedMessage) {

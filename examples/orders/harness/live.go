@@ -100,6 +100,9 @@ type live struct {
 
 // serve places orders and causes incidents until it is time to stop.
 func (l *live) serve(ctx context.Context) error {
+	if err := l.accounting.consume(ctx, l.cluster.URL(2)); err != nil {
+		return err
+	}
 	leader, _, err := l.cluster.Leader(ctx, l.conn)
 	if err != nil {
 		return err
@@ -116,7 +119,8 @@ func (l *live) serve(ctx context.Context) error {
 		case line := <-l.user.lines:
 			err = l.cause(ctx, line)
 		case <-l.restart:
-			err = l.restartNode(ctx)
+			err = l.startNode(ctx, l.killed)
+			l.killed = nil
 		case <-l.user.stop:
 			l.screen.print("\n") // after ^C
 			l.say("finishing the orders; another Ctrl-C skips the audit")
@@ -141,6 +145,7 @@ func (l *live) moveConsoleFrom(n *nodes.Node) {
 // order places the next order.
 func (l *live) order(ctx context.Context, rng *rand.Rand) error {
 	o := randomOrder(rng, len(l.customers.placed)+1, rng.IntN(customerCount))
+	o.Item = items[o.ID%len(items)] // in turn: the console warns of a stock card that waits for long
 	p := placement{order: o, body: orders.JSON(o)}
 	if l.poison > 0 {
 		l.poison--
@@ -190,20 +195,10 @@ func (l *live) takeLeaderDown(ctx context.Context) (err error) {
 	return l.killed.Kill()
 }
 
-func (l *live) restartNode(ctx context.Context) error {
-	n := l.killed
-	l.killed = nil
-	return l.startNode(ctx, n)
-}
-
 // repair ends all that keeps orders from finishing, also a pause from the console.
+// A killed node stays down: two nodes can do the rest.
 func (l *live) repair(ctx context.Context) error {
 	l.providers.breakMail(false)
-	if l.killed != nil {
-		if err := l.restartNode(ctx); err != nil {
-			return err
-		}
-	}
 	all, err := l.queues(ctx)
 	for name, q := range all {
 		if q.Paused {

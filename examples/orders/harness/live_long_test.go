@@ -39,7 +39,10 @@ func TestLiveShopEndsCleanly(t *testing.T) {
 		"outage": func(s *terminal) { s.press("e\n", "breaker of email is open") },
 		"poison": func(s *terminal) { s.press("p\n", `order \d+ is poison`) },
 		"leader": func(s *terminal) { s.press("l\n", `leader n\d is killed`) },
-		"twice":  func(s *terminal) { s.press(ctrlC, "finishing") },
+		"twice": func(s *terminal) {
+			s.press("l\n", `leader n\d is killed`)
+			s.press(ctrlC, "finishing")
+		},
 		"pause": func(s *terminal) {
 			command(s, "queue", "pause", "checkout")
 			s.press("p\n", `order \d+ is poison`)

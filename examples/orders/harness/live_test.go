@@ -123,6 +123,7 @@ func TestLiveShopPassesItsAuditWithCtrlCDuringAllIncidents(t *testing.T) {
 	require.Equal(t, flow, s.press("e\n", `provider is down.* (http\S+)`))
 	s.press("", "breaker of email is open")
 	s.shows(flow, "customers")
+	s.shows(flow, "accounting")
 	s.press("what?\n", "Type a letter")
 	s.press("p\n", `order \d+ is poison`)
 	s.press("l\nl\n", "is still down")

@@ -37,13 +37,14 @@ type options struct {
 // shop is everything that runs.
 type shop struct {
 	options
-	providers *providers
-	cluster   *nodes.Cluster
-	conn      *client.Conn
-	services  *services
-	customers *customers
-	began     time.Time
-	screen    screen
+	providers  *providers
+	cluster    *nodes.Cluster
+	conn       *client.Conn
+	services   *services
+	customers  *customers
+	accounting accounting
+	began      time.Time
+	screen     screen
 }
 
 // stages are the queues that are empty when all orders are finished.
@@ -94,7 +95,7 @@ func (s *shop) open(ctx context.Context, dir string) (err error) {
 	if s.providers, err = openProviders(); err != nil {
 		return err
 	}
-	if s.cluster, err = nodes.NewCluster(nodes.Options{Binary: s.ferry, Dir: dir, Start: startProcess}); err != nil {
+	if s.cluster, err = nodes.NewCluster(nodes.Options{Binary: s.ferry, Dir: dir, Start: startProcess, Args: []string{"--console", "write"}}); err != nil {
 		return err
 	}
 	if err := s.cluster.Start(ctx); err != nil {
@@ -211,6 +212,7 @@ func (s *shop) close() (err error) {
 	if s.services != nil {
 		err = s.services.stop(context.Background())
 	}
+	err = errors.Join(err, s.accounting.stop())
 	if s.conn != nil {
 		err = errors.Join(err, s.conn.Close())
 	}
