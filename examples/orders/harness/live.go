@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/term"
+
 	"github.com/ferrymq/ferrymq/examples/orders"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
@@ -53,6 +55,18 @@ func runLive(stop context.Context, args []string) error {
 		return fmt.Errorf("--time must be between 1s and %v", liveMax)
 	}
 	o.count = int(o.length / orderTime)
+	stop, hangUp := context.WithCancel(stop)
+	defer hangUp()
+	// If make runs without a shell, as under `ssh -t`, only make gets the SIGHUP of a closed terminal.
+	if fd := int(os.Stdout.Fd()); term.IsTerminal(fd) {
+		go func() {
+			for sleep(stop, watchTime) == nil {
+				if !term.IsTerminal(fd) {
+					hangUp()
+				}
+			}
+		}()
+	}
 	o.user = &user{lines: readLines(os.Stdin), stop: stop.Done()}
 
 	ctx, cancel := context.WithTimeout(context.Background(), o.length+finishMax)
