@@ -78,7 +78,7 @@ func oneWay(ctx context.Context, a *arena) error {
 		}
 		f := a.begin([]string{"leader is not heard", "leader hears nothing"}[i%2], []*machine{m})
 		cut := a.applyRule(wire.Rule{Block: true}, dead...)
-		a.wait(ctx, a.between(1500*time.Millisecond, 3*time.Second))
+		a.wait(a.ctx, a.between(1500*time.Millisecond, 3*time.Second))
 		f.end(cut.lift()...)
 		return nil
 	})
@@ -111,7 +111,7 @@ func flapping(ctx context.Context, a *arena) error {
 		f := a.begin("flap", []*machine{m, other})
 		cut := a.applyRule(wire.Rule{Block: true}, links([]string{m.Name}, []string{other.Name})...)
 		// Long enough for heartbeats and retransmissions.
-		a.wait(ctx, a.between(300*time.Millisecond, 800*time.Millisecond))
+		a.wait(a.ctx, a.between(300*time.Millisecond, 800*time.Millisecond))
 		f.end(cut.lift()...)
 		a.wait(ctx, a.between(50*time.Millisecond, 300*time.Millisecond))
 	}
@@ -128,7 +128,7 @@ func clientCut(ctx context.Context, a *arena) error {
 		}[i%2]
 		f := a.begin([]string{"clients cut off", "answers lost"}[i%2], []*machine{m})
 		cut := a.applyRule(wire.Rule{Block: true}, dead...)
-		a.wait(ctx, a.between(1500*time.Millisecond, 3*time.Second))
+		a.wait(a.ctx, a.between(1500*time.Millisecond, 3*time.Second))
 		f.end(cut.lift()...)
 		return nil
 	})
