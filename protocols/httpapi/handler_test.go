@@ -42,6 +42,7 @@ func TestRoutes(t *testing.T) {
 		{"bodies and headers survive in both directions", contentSurvives},
 		{"a large body is refused", largeBodies},
 		{"a batch has a result for each message", batchResults},
+		{"only the stored messages of a batch are confirmed", partlyRefusedBatch},
 		{"a deduplication ID needs a window", deduplication},
 		{"leases are settled one by one", singleSettles},
 		{"a settle has a result for each item", settleResults},
@@ -223,6 +224,20 @@ func largeBodies(c caller, q string) {
 	c.with("Expect", "100-continue").want(413, "POST queues/"+q+"/messages", largest, "x").says("too_large", "1048576 bytes")
 	c.want(413, "PUT queues/"+q, strings.Repeat(" ", 64<<10), "{}")
 	c.want(200, "GET queues/"+q).has("published", 2)
+}
+
+func partlyRefusedBatch(c caller, q string) {
+	c.want(201, "PUT queues/"+q, `{"max_messages":3}`)
+	batch := c.want(200, "POST queues/"+q+"/batch", `{"messages":[{}`, strings.Repeat(",{}", 9), `]}`)
+	stored := c.want(200, "GET queues/"+q+"/messages")
+	require.Len(c, stored.get("messages"), 3)
+	for i := range 10 {
+		if result := fmt.Sprint("results.", i); i < 3 {
+			batch.has(result+".id", stored.str(fmt.Sprintf("messages.%d.id", i)), result+".error", nil)
+		} else {
+			batch.has(result+".id", nil, result+".error.cause", "messages")
+		}
+	}
 }
 
 func batchResults(c caller, q string) {

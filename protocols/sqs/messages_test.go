@@ -396,3 +396,19 @@ func othersPassFailure(c *caller) {
 		assert.Equal(c, []string{"bad"}, bodies(c.receive(q, "WaitTimeSeconds", 20)))
 	}
 }
+
+func TestOnlyTheStoredEntriesOfABatchAreConfirmed(t *testing.T) {
+	inBothForms(t, map[string]func(*caller){"full queue": func(c *caller) {
+		q := newName()
+		require.NoError(c, c.node.Conn.CreateQueue(c.Context(), q, client.QueueSettings{MaxMessages: 3}))
+		var entries []object
+		for i, body := range []string{"a", "", "b", "c", "d", "e"} { // the empty one does not reach the queue
+			entries = append(entries, object{"Id": strconv.Itoa(i), "MessageBody": body})
+		}
+		got := c.ok("SendMessageBatch", on(q, "Entries", entries))
+		assert.Equal(c, []string{"0", "2", "3", "1 MissingParameter", "4 RequestThrottled", "5 RequestThrottled"}, outcomes(got))
+		stored, id := c.receive(q), func(a answer) string { return a.MessageID }
+		assert.Equal(c, []string{"a", "b", "c"}, bodies(stored))
+		assert.Equal(c, each(stored, id), each(got.Successful, id))
+	}})
+}

@@ -27,6 +27,17 @@ func TestPublish(t *testing.T) {
 				require.Equal(t, amqp.Confirmation{DeliveryTag: uint64(i + 1), Ack: ack}, amqptest.Receive(t, confirms))
 			}
 		},
+		"only the stored messages of a batch are confirmed": func(t *testing.T, p *program) {
+			const bodies, room = "abcdefghij", 3
+			p = p.withQueue(".full", amqp.Table{"x-max-length": room, "x-overflow": "reject-publish"})
+			p.must(p.Confirm(false))
+			confirms := p.NotifyPublish(make(chan amqp.Confirmation, len(bodies)))
+			p.send(bodies)
+			for i := range len(bodies) {
+				require.Equal(t, amqp.Confirmation{DeliveryTag: uint64(i + 1), Ack: i < room}, amqptest.Receive(t, confirms))
+			}
+			require.Equal(t, bodies[:room], p.drain(p.queue))
+		},
 		"a mandatory message returns before its confirm": func(t *testing.T, p *program) {
 			p.must(p.Confirm(false))
 			confirms, returns := p.NotifyPublish(make(chan amqp.Confirmation, 2)), p.NotifyReturn(make(chan amqp.Return, 2))
