@@ -11,8 +11,11 @@ import (
 // CodeNotSent is the code of an SQS request for which the client got no connection.
 const CodeNotSent = "not_sent"
 
+// CodeUnknown is the code of an SQS request whose outcome the node does not know.
+const CodeUnknown = "InternalFailure"
+
 // sqsTransient has the codes that a fault explains. A node with a wrong clock finds signatures expired.
-var sqsTransient = []string{CodeNotSent, "RequestThrottled", "ServiceUnavailable", "InternalFailure", "RequestExpired"}
+var sqsTransient = []string{CodeNotSent, "RequestThrottled", "ServiceUnavailable", CodeUnknown, "RequestExpired"}
 
 // sqsOutdated has the codes for a receipt handle whose visibility timeout has ended.
 var sqsOutdated = []string{"InvalidParameterValue", "MessageNotInflight", "ReceiptHandleIsInvalid"}
@@ -210,6 +213,9 @@ func (x *sqsCheck) checkRequests(ops []*history.Op) {
 		}
 	}
 	for _, o := range ops {
+		if o.Code == CodeUnknown {
+			x.v.Notes["answered as unknown"]++
+		}
 		settles := o.Kind == history.Ack || o.Kind == history.Extend
 		switch {
 		case o.Code == "" || o.Kind == history.Read: // reads are those of the native client that watches the drain

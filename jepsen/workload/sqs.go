@@ -74,6 +74,9 @@ func (w *SQS) Run(ctx context.Context, _ *Env) error {
 	for _, q := range sqsQueues {
 		for i := range sqsClients {
 			sender, receiver := w.client(q.Name, i), w.client(q.Name, i)
+			if !sender.roams { // one of them is at the leader when that is cut off
+				sender.patience = sqsLongPatience
+			}
 			w.producing.Go(func() { w.sendAll(ctx, sender) })
 			w.consuming.Go(func() { w.receiveAll(receiver) })
 		}
@@ -86,7 +89,7 @@ func (w *SQS) Run(ctx context.Context, _ *Env) error {
 
 func (w *SQS) client(queue string, i int) *sqsClient {
 	base := history.Op{Client: w.Recorder.Client(), Workload: w.name, Queue: queue}
-	return &sqsClient{w: w, base: base, rand: w.fork(), place: i, roams: i >= sqsSettled}
+	return &sqsClient{w: w, base: base, rand: w.fork(), patience: sqsPatience, place: i, roams: i >= sqsSettled}
 }
 
 // sendAll sends until ctx ends. It repeats a send to the FIFO queue until that is confirmed, and sometimes

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/door/sigv4"
 )
 
@@ -26,6 +27,8 @@ const (
 	sqsBatch     = 10
 	sqsPatience  = 4 * time.Second // for a request, with its long poll
 	sqsAnswerMax = 1 << 20
+	// sqsLongPatience outlasts the node's own, so the node must say whether the outcome is unknown.
+	sqsLongPatience = door.RequestTimeout + sqsPatience
 	// sqsEndpoint only fills the header Host: Env.DialSQS decides where a request goes.
 	sqsEndpoint = "http://localhost/"
 	sqsAccount  = "123456789012"
@@ -123,16 +126,17 @@ func (n *sqsNodes) request(ctx context.Context, action string, in sqsInput) (*ht
 
 // sqsClient uses one queue, and records its operations as check.SQS describes them. One goroutine uses it.
 type sqsClient struct {
-	w     *SQS
-	base  history.Op
-	rand  *rand.Rand
-	place int
-	roams bool // each request goes to a random node; otherwise the client moves only after an error
+	w        *SQS
+	base     history.Op
+	rand     *rand.Rand
+	patience time.Duration
+	place    int
+	roams    bool // each request goes to a random node; otherwise the client moves only after an error
 }
 
 // call sends a request for the client's queue.
 func (c *sqsClient) call(ctx context.Context, action string, in sqsInput, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, sqsPatience)
+	ctx, cancel := context.WithTimeout(ctx, c.patience)
 	defer cancel()
 	if c.roams {
 		c.place = c.rand.IntN(sqsPlaces)
@@ -154,7 +158,7 @@ func (c *sqsClient) complete(place int, result sqsResult, err error) {
 	switch {
 	case err == nil:
 		outcome = history.OK
-	case code != "" && code != "InternalFailure":
+	case code != "" && code != check.CodeUnknown:
 		outcome = history.Fail
 	}
 	c.w.Recorder.Complete(place, outcome, func(o *history.Op) {
