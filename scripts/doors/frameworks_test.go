@@ -54,10 +54,11 @@ var frameworks = []framework{
 
 // event is a column of the table. It has a cluster of its own, which all frameworks share.
 type event struct {
-	name     string
-	options  nodes.Options
-	cluster  func(*testing.T, *site) // runs once all frameworks are working; may be nil
-	restarts int                     // of the workers
+	name      string
+	options   nodes.Options
+	cluster   func(*testing.T, *site) // runs once all frameworks are working; may be nil
+	restarts  int                     // of the workers
+	unnoticed bool                    // no worker may exit, and each publish must be confirmed
 }
 
 func TestFrameworks(t *testing.T) {
@@ -66,7 +67,7 @@ func TestFrameworks(t *testing.T) {
 		{name: "restarts", restarts: 12},
 		{name: "killed_leader", cluster: killLeader},
 		{name: "upgrade", cluster: upgrade, options: nodes.Options{Binary: release}},
-		{name: "held_neighbour", cluster: holdNeighbour, options: nodes.Options{Args: []string{"--memory-limit", "128MiB"}}},
+		{name: "held_neighbour", cluster: holdNeighbour, unnoticed: true, options: nodes.Options{Args: []string{"--memory-limit", "128MiB"}}},
 	}
 	columns := make([][]cell, len(events))
 	for i, e := range events {
@@ -107,6 +108,10 @@ func (e event) run(t *testing.T, column []cell) {
 				a.awaitWork()
 				a.finish()
 				a.checkQueues(s.admin)
+				if e.unnoticed {
+					require.Zero(t, a.exits, "workers have exited")
+					require.Zero(t, a.unconfirmed, "publishes were not confirmed")
+				}
 				c.verdict = "ok"
 			})
 		})
@@ -190,23 +195,22 @@ type cell struct {
 	counts
 }
 
-// table returns the verdict and the confirmed jobs of each cell. Its last line has the totals.
+// table returns a line with the verdict and the counts of each cell. Its last line has the totals.
 func table(t *testing.T, events []event, columns [][]cell) string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprint(w, "framework\tversion")
-	for _, e := range events {
-		fmt.Fprint(w, "\t", e.name)
-	}
+	fmt.Fprint(w, "framework\tversion\tevent\tresult\tconfirmed\tunconfirmed\tlost\trepeated\tdead\trejected copies\tworker exits")
 	var sum counts
 	verdicts := map[string]int{}
 	for i, f := range frameworks {
 		version, err := exec.Command("dpkg-query", "--show", "--showformat", "${source:Upstream-Version}", f.debian).Output()
 		assert.NoError(t, err, "the version of %s", f.debian)
-		fmt.Fprintf(w, "\n%s\t%s", f.name, strings.TrimSuffix(string(version), "+dfsg"))
-		for _, column := range columns {
-			c := column[i]
-			fmt.Fprintf(w, "\t%s, %d jobs", cmp.Or(c.verdict, "not run"), c.confirmed)
+		for j, e := range events {
+			c := columns[j][i]
+			fmt.Fprintf(w, "\n%s\t%s\t%s\t%s", f.name, strings.TrimSuffix(string(version), "+dfsg"), e.name, cmp.Or(c.verdict, "not run"))
+			for _, n := range []int{c.confirmed, c.unconfirmed, c.lost, c.repeated, c.dead, c.copies, c.exits} {
+				fmt.Fprint(w, "\t", n)
+			}
 			verdicts[c.verdict]++
 			sum.add(c.counts)
 		}
