@@ -19,7 +19,8 @@ SEEDS     ?= 500
 SIMTIME   ?= 20m
 ROUNDS    ?= 3
 BUDGET    ?= 1h
-POWER     := $(if $(filter command line environment,$(origin ROUNDS)),$(ROUNDS),200)
+given      = $(filter command line environment,$(origin $1))
+POWER     := $(if $(call given,ROUNDS),$(ROUNDS),200)
 MUTANTS   ?=
 CELLS     ?=
 PLATFORMS ?=
@@ -83,10 +84,10 @@ help: ## list the targets
 test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
 	.ci/run
 
-test-race: ## the tests of make test with the race detector, and the long ones without it (C compiler)
+test-race: ## make test with the race detector, except cluster, fsm and design; the long tests without it (C compiler)
 	scripts/test.sh test-race
 
-test-race-long: ## both with the race detector (nightly)
+test-race-long: ## all of these with the race detector (nightly)
 	scripts/test.sh test-race-long
 
 test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)
@@ -138,7 +139,7 @@ vulncheck: ## look for known vulnerabilities in the program, the packages and th
 
 ##@ Faults and long tests
 
-prove: ## all that a release must pass, with a table of counts (root); one part: make prove-fuzz
+prove: ## all that a release must pass, with a table of counts (root); one part: make prove-fuzz; SEED=n repeats a run
 	@scripts/prove.sh
 
 prove-%:
@@ -163,7 +164,7 @@ test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader an
 test-frameworks: $(OLD) ## job frameworks through restarts, a killed leader, an upgrade and a held queue (root; in Debian 13); CELLS=upgrade/bunny
 	$(OLD_ENV) scripts/debian13.sh scripts/test-frameworks.sh '$(CELLS)'
 
-test-rabbitmq: ## compare SEEDS random AMQP programs with RabbitMQ 4, and through changes of the leader (root; in Debian 13)
+test-rabbitmq: ## compare SEEDS random AMQP programs with RabbitMQ 4, and through changes of the leader; move messages by shovel (root; in Debian 13)
 	scripts/debian13.sh scripts/test-rabbitmq.sh $(SEED) $(SEEDS)
 
 test-programs: SEEDS = 200
@@ -172,8 +173,13 @@ test-programs: build $(OLD) ## compare SEEDS random AMQP programs on this build 
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) GOGC=400 build/programs.test -test.run '^TestAMQPProgramsRunAsOnTheLastRelease$$' \
 		-test.parallel 16 -test.timeout 1h -from $(SEED) -programs $(SEEDS) -avoid=$(or $(AVOID),true)
 
-test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (10 min)
-	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$'
+test-upgrade: test-upgrade-rolling test-upgrade-compatibility ## upgrade clusters of each release under load, and go back; old clients; messages of 16 MiB
+
+.PHONY: test-upgrade-rolling test-upgrade-compatibility
+test-upgrade-rolling: build $(PROGRAMS)
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$' -seed $(SEED)
+
+test-upgrade-compatibility: build $(PROGRAMS)
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
 	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
 	for old in $(filter-out $(FIRST) $(OLD),$(PROGRAMS)); do \
@@ -183,16 +189,16 @@ test-upgrade: build $(PROGRAMS) ## upgrade clusters of each release under load, 
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@
 
-jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP and SQS clients (11 min; root)
+jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP and SQS clients (root)
 	bin/ferry jepsen run --set protocols --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen
 
-jepsen-features: build $(OLD) ## the same faults with the workloads of features, such as retries, topics and schedules (15 min; root)
+jepsen-features: build $(OLD) ## the same faults with the workloads of features, such as retries, topics and schedules (root)
 	bin/ferry jepsen run --set features --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen-features
 
 jepsen-long: build $(OLD) ## the core and feature workloads for an hour: other seeds, longer faults, every pair of them
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --rounds $(ROUNDS) --time 20s --dir build/jepsen-long
 
-jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (17 min; root)
+jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (root)
 	bin/ferry jepsen run --set protocols --secure --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen-secure
 
 jepsen-storage: build ## a backlog in files under two faults that overlap, with checks of resources (1 h; root); BUDGET=10m
@@ -206,16 +212,16 @@ test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with 
 	bin/ferry jepsen run --set backlog --nemesis power-loss-all,bit-rot --rounds $$runs --faults $$((($(POWER) + runs - 1) / runs)) \
 		--rate 400 --seed $(SEED) --dir build/power
 
-sim: ## simulate SEEDS clusters under faults; SEED=n replays one and prints its trace
+sim: ## simulate SEEDS clusters under faults, from SEED on; SEED=n without SEEDS replays one and prints its trace
 	@mkdir -p build
-	$(if $(filter command line environment,$(origin SEED)),go run ./jepsen/sim/replay/play -seed $(SEED) -length 78s,\
+	$(if $(if $(call given,SEEDS),,$(call given,SEED)),go run ./jepsen/sim/replay/play -seed $(SEED) -length 78s,\
 		go test -c -o build/sim.test ./jepsen/sim && GOGC=400 build/sim.test -test.run '^TestSeeds$$' -test.timeout 0 \
-		-test.parallel $$(nproc) -seeds $(SEEDS) -time $(SIMTIME) -length 78s)
+		-test.parallel $$(nproc) -from $(SEED) -seeds $(SEEDS) -time $(SIMTIME) -length 78s)
 
 mutants: ## apply known bugs to copies, one by one: each must be found (MUTANTS="03 12": some)
-	go run ./jepsen/mutants $(MUTANTS)
+	go run ./jepsen/mutants -seed $(SEED) $(MUTANTS)
 
-mutants-fsm: ## those of the state machine that its tests must find, without a cluster
+mutants-fsm: ## those that Go tests must find, without a cluster
 	go run ./jepsen/mutants -tests
 
 fuzz: ## fuzz every target for FUZZTIME (1m)

@@ -4,6 +4,7 @@ package jepsen
 
 import (
 	"context"
+	"flag"
 	"math/rand/v2"
 	"time"
 
@@ -16,6 +17,8 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
+
+var trafficSeed = flag.Uint64("seed", 1, "seed of the traffic")
 
 // traffic runs a plain workload on a stage and records it as a run.
 type traffic struct {
@@ -36,7 +39,7 @@ func (s *stage) traffic(rate float64) *traffic {
 		Dial: func(ctx context.Context, i int, opts ...client.Option) (*client.Conn, error) {
 			return client.Dial(ctx, s.cluster.URL(i), opts...)
 		},
-		Recorder: x.rec, Rand: rand.New(rand.NewPCG(1, 1)), Rate: rate,
+		Recorder: x.rec, Rand: rand.New(rand.NewPCG(*trafficSeed, 1)), Rate: rate,
 	}
 	require.NoError(s.t, x.load.Setup(s.ctx, x.env))
 	x.crew = startCrew(s.ctx, []workload.Workload{x.load}, []*workload.Env{x.env})

@@ -4,32 +4,60 @@
 #   scripts/prove.sh          all parts
 #   scripts/prove.sh PART     one part
 #   scripts/prove.sh --list   the names of the parts
+#
+# Each run draws a seed, unless SEED is set.
 set -u
 cd "$(dirname "$0")/.." || exit 1
 
-parts='faults features storage shards simulation upgrade programs frameworks mutants fuzz'
+parts='faults features backlog storage shards simulation deploy deploy-sqs limit upgrade compatibility programs'
+parts="$parts frameworks mutants mutants-core mutants-features fuzz"
 logs=build/prove
+
+seeded() { make "$@" SEED="$seed"; }
+
+# faults DIR FLAG...: runs the fault suite, with its report in build/DIR.
+faults() {
+	dir=build/$1
+	shift
+	make build && bin/ferry jepsen run "$@" --seed "$seed" --dir "$dir"
+}
+
+# cluster_mutants [-v]: prints the numbers of the mutants that need a cluster with the set core, or with another.
+cluster_mutants() {
+	(cd jepsen/mutants && grep '^Caught-by: ferry' -- *.patch) | grep "$@" -e '--set core' | cut -c 1-2 | xargs
+}
 
 # Runs a part. It prints lines such as "jepsen: confirmed=7 lost=0 ok".
 run() {
 	case $1 in
-	faults) make jepsen ;;
-	features) make jepsen-features ;;
-	storage) make jepsen-storage BUDGET=5m ;;
-	shards) make build && bin/ferry jepsen run --set shards --nemesis everything,small-node,full-disks --seed "${SEED:-1}" --dir build/jepsen-shards ;;
-	simulation) (unset SEED MAKEFLAGS && make sim SEEDS=40 SIMTIME=0) ;; # with a seed, it would only replay that
-	upgrade) make test-upgrade ;;
-	programs) make test-programs SEEDS=200 ;;
+	faults) # A node gives up an SQS request after 10 s, so only a longer fault shows what it answers then.
+		seeded jepsen-secure &&
+			faults jepsen-sqs --set protocols --workload sqs --nemesis isolate-leader --time 15s --rate 300
+		;;
+	features) seeded jepsen-features ;;
+	backlog) seeded test-power ROUNDS=10 ;;
+	storage) seeded jepsen-storage BUDGET=5m ;;
+	shards) faults jepsen-shards --set shards --nemesis everything,small-node,full-disks ;;
+	simulation) seeded sim SEEDS=40 SIMTIME=0 ;;
+	deploy) make test-overload CELLS='follower/deploy/(amqp|native)' ;;
+	deploy-sqs) make test-overload CELLS=follower/deploy/sqs ;;
+	limit) make test-overload CELLS=follower/limit ;;
+	upgrade) seeded test-upgrade-rolling ;;
+	compatibility) make test-upgrade-compatibility ;;
+	programs) seeded test-programs SEEDS=200 ;;
 	frameworks) make test-frameworks CELLS= ;;
-	mutants) make mutants-fsm && make mutants MUTANTS='90 91 92 93' ;; # those of AMQP and SQS
-	fuzz) make fuzz FUZZTIME=3s ;;
+	mutants) make mutants-fsm ;;
+	mutants-core) seeded mutants MUTANTS="$(cluster_mutants)" ;;
+	mutants-features) seeded mutants MUTANTS="$(cluster_mutants -v)" ;;
+	fuzz) make fuzz FUZZTIME=3s ;; # Go's fuzzer takes no seed, and saves each input that fails
 	esac
 }
 
-# counts LOG: prints the counts of those lines, or else the number of Go tests that have passed.
+# counts LOG: prints the counts of those lines, or else the number of Go tests that have passed. Subtests
+# count in place of their test.
 counts() {
 	awk '/^[a-z-]+: [a-z_]+=[0-9]/ { sub(/^[^ ]+ /, ""); sub(/ (ok$|FAILED.*)/, ""); all = all (all ? "; " : "") $0 }
-		/^--- PASS/ { tests++ }
+		/^ *--- PASS/ { if (index($3, last "/") != 1) tests++; last = $3 }
 		END { print all ? all : tests ? "tests=" tests : "" }' "$1"
 }
 
@@ -53,10 +81,10 @@ report() {
 		echo "| $part | $result | $(((seconds + 30) / 60)) | $counted |"
 	done
 	if [ -n "$failed" ]; then
-		echo "prove: FAILED:$failed"
+		echo "prove: FAILED with SEED=$seed:$failed"
 		exit 1
 	fi
-	echo "prove: ok after $((($(date +%s) - start + 30) / 60)) minutes"
+	echo "prove: ok with SEED=$seed after $((($(date +%s) - start + 30) / 60)) minutes"
 	exit 0
 }
 
@@ -71,6 +99,12 @@ elif [ $# != 0 ]; then
 	parts=$*
 fi
 
+seed=${SEED:-$(($(od -An -N3 -tu4 /dev/urandom) + 2))}
+if ! echo "$seed" | grep -qxE '[1-9][0-9]{0,17}'; then # with 0, the fault suite would draw its own
+	echo "prove: SEED must be a positive number of at most 18 digits, not $seed" >&2
+	exit 2
+fi
+
 mkdir -p $logs || exit 1
 for part in $parts; do
 	rm -f "$logs/$part.log" "$logs/$part.end"
@@ -78,9 +112,9 @@ done
 start=$(date +%s)
 trap report INT TERM
 for part in $parts; do
-	echo "== $part"
 	begin=$(date +%s)
 	{
+		echo "== make prove-$part SEED=$seed"
 		run "$part" 2>&1
 		echo "$? $(($(date +%s) - begin))" >"$logs/$part.end"
 	} | tee "$logs/$part.log"

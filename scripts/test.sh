@@ -4,7 +4,8 @@
 # The package and the build tag of a test's file decide its level:
 #
 #   test            files without a tag, outside the packages of the harness and the aids, with -short
-#   test-race       the same and the aids with the race detector, and then their long tests without it
+#   test-race       the same and the aids with the race detector, except cluster, fsm and design; then
+#                   the long tests without it
 #   test-race-long  all of those with the race detector, like the next two; nightly
 #   test-e2e        files with the tag e2e, in any package: real nodes, signals, small disks
 #   test-tools      the packages of the harness; nightly. A file there has the tag tools if it needs root

@@ -75,7 +75,7 @@ jobs:
       matrix:
         target: ${{ fromJSON(needs.targets.outputs.list) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     # The tests install Debian's packages, and need root for network namespaces, FUSE and Docker.
     container:
       image: buildpack-deps:bookworm
@@ -104,3 +104,15 @@ jobs:
         run: chown -R root .
       # Not in env, which the runner also gives to its own docker exec.
       - run: DOCKER_HOST=unix:///run/ferry-docker.sock make ${{ matrix.target }}
+        timeout-minutes: 100 # before the limit of the job, so that the reports are kept
+      - name: Keep the reports of a failure
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}-${{ github.run_attempt }}
+          path: |
+            build/prove
+            build/*/failed
+            **/testdata/fuzz
+            **/testdata/rapid
+          retention-days: 30

@@ -141,7 +141,7 @@ func (l *lab) make(ctx context.Context, m mutant, tree string) (status, string) 
 	ctx, cancel := context.WithTimeout(ctx, buildLimit)
 	defer cancel()
 	// With -trimpath, unchanged packages come from the cache.
-	cmd := command(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-o", filepath.Join("bin", "ferry"), "./cmd/ferry")
+	cmd := command(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", filepath.Join("bin", "ferry"), "./cmd/ferry")
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return notBuilt, string(text) + err.Error()
 	}

@@ -7,6 +7,7 @@
 //	go run ./jepsen/mutants           # all of them
 //	go run ./jepsen/mutants 03 12     # some
 //	go run ./jepsen/mutants -tests    # those for Go tests
+//	go run ./jepsen/mutants -seed 7   # with other faults
 //
 // It reads the results of a run from its output.
 //
@@ -41,6 +42,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -56,6 +58,7 @@ type options struct {
 	trust bool          // skip the runs on the unchanged tree
 	keep  bool          // keep the copies of those that are not caught
 	limit time.Duration // of one run
+	seed  uint64        // of the runs on clusters; 0: that of each patch
 }
 
 func main() {
@@ -65,6 +68,7 @@ func main() {
 	flag.BoolVar(&o.trust, "trust", false, "do not make each run without its mutant first")
 	flag.BoolVar(&o.keep, "keep", false, "leave the tree and the report of each mutant that is not killed")
 	flag.DurationVar(&o.limit, "limit", 5*time.Minute, "bound of one run")
+	flag.Uint64Var(&o.seed, "seed", 0, "seed of the runs on clusters (default: that of each patch)")
 	flag.Parse()
 	o.only = flag.Args()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -94,6 +98,9 @@ func work(ctx context.Context, o options, out io.Writer) error {
 	defer l.close()
 	var ends []mutantResult
 	for _, m := range list {
+		if i := slices.Index(m.caughtBy[:len(m.caughtBy)-1], "--seed"); i >= 0 && o.seed != 0 {
+			m.caughtBy[i+1] = fmt.Sprint(o.seed)
+		}
 		e := mutantResult{mutant: m, fate: unsound}
 		if o.build || o.trust || l.greenWithout(ctx, m) {
 			e = l.try(ctx, m)
