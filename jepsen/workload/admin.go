@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -63,10 +64,24 @@ func (w *Admin) Run(ctx context.Context, e *Env) error {
 		})
 	}
 	for i := range 2 {
-		w.produce(ctx, i, min(max(e.Rate/25, 1), 20), w.administer)
+		var first sync.Once
+		w.produce(ctx, i, min(max(e.Rate/25, 1), 20), func(ctx context.Context, p *producer) {
+			first.Do(func() { w.makeEachChange(context.WithoutCancel(ctx), p, adminQueue(i)) })
+			w.administer(ctx, p)
+		})
 	}
 	w.producing.Wait()
 	return w.err()
+}
+
+// makeEachChange makes one change of each kind, because a short run may not draw them all.
+func (w *Admin) makeEachChange(ctx context.Context, p *producer, queue string) {
+	w.check(p.Update(ctx, queue, adminSettings(1)), churn...)
+	w.check(p.Pause(ctx, queue), churn...)
+	w.check(p.Purge(ctx, queue), churn...)
+	w.check(p.Resume(ctx, queue), churn...)
+	w.check(p.Delete(ctx, queue), churn...)
+	w.check(p.Create(ctx, queue, adminSettings(0)), churn...)
 }
 
 // administer makes one random change of one queue.
