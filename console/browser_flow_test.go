@@ -81,7 +81,17 @@ func TestFlowFitsAPipelineWithAMistypedKey(t *testing.T) {
 		b.waitFor("#flow", text)
 	}
 	b.screenshot("flow-pipeline", chromedp.FullScreenshot(100))
-	require.Empty(t, b.eval(`every("#flow").filter(e => e.scrollWidth > e.clientWidth).map(e => String(e.scrollWidth))`))
+	for _, width := range []int64{1366, 1440, 1920} {
+		b.do(chromedp.EmulateViewport(width, 900))
+		require.Empty(t, b.eval(`every("#flow").filter(e => e.scrollWidth > e.clientWidth).map(e => String(e.scrollWidth))`), width)
+	}
+	require.NoError(t, conn.PauseQueue(ctx, "notification"))
+	publish(t, conn, "notification", 1, "a mail")
+	b.waitFor("#flow", "paused")
+	b.do(chromedp.EmulateViewport(390, 800))
+	b.open(c.Nodes()[0], "flow")
+	require.Len(t, b.eval(`every(".flow").filter(visible).map(nameOf)`), 1)
+	require.Empty(t, b.eval(`beyondTheEdge("#queue-notification")`), "a phone opens on the incident")
 	b.open(c.Nodes()[0], "exchanges/events")
 	b.waitFor("#unroutable", "order.craeted")
 	b.checkLooks("unroutable", func(string) {})

@@ -163,7 +163,7 @@ func TestConsoleInABrowser(t *testing.T) {
 
 	b := first.another(t)
 	b.open(c.Nodes()[0], "dead/bills.dlq")
-	b.waitFor("main", "3 × ")
+	b.waitFor("main", "3 dead letters: ")
 	pages := []string{"", "queues", "queues/mails", "queues/orders", "queues/mails/messages", "dead", "dead/bills.dlq", "topics", "topics/events", "cluster", "shards", "design?rate=200&handler=80ms", "nothing"}
 	for _, link := range b.eval(`[...document.querySelectorAll("article p a")].slice(0, 1).map(a => a.getAttribute("href"))`) {
 		pages = append(pages, strings.TrimPrefix(link, "/console/"))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -98,6 +99,15 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 		r.State, r.Class = workState(&r, i.Workload)
 		return r
 	})
+}
+
+// offerClose gives each row with a connection the button that closes it.
+func (c *caller) offerClose(rows []clientRow) {
+	for i, row := range rows {
+		if row.Connection != "" {
+			rows[i].Offers = c.offers(url.Values{"connection": {row.Connection}}, "connection-close")
+		}
+	}
 }
 
 func workState(r *clientRow, w client.Workload) (text, class string) {

@@ -2,7 +2,6 @@ package console
 
 import (
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/finding"
@@ -43,9 +42,7 @@ func (c *caller) cluster(r *http.Request) (view, error) {
 	}
 	d, err := clusterDataOf(r, state)
 	d.Clients = connectionsOf(r, conn)
-	for i, row := range d.Clients.Rows {
-		d.Clients.Rows[i].Offers = c.offers(url.Values{"connection": {row.Connection}}, "connection-close")
-	}
+	c.offerClose(d.Clients.Rows)
 	v := view{Page: "cluster", Title: "Cluster", Live: true, Data: d}
 	if !state.Sharded() { // otherwise each shard has this button
 		v.Offers = c.offers(nil, "transfer-leader")

@@ -3,6 +3,7 @@ package console
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -23,14 +24,28 @@ type deadLettersData struct {
 
 type deadError struct {
 	*letters.Cause
-	Offers []offer
+	Redrive, Edit []offer
 }
+
+// Offers returns its buttons.
+func (e deadError) Offers() []offer { return slices.Concat(e.Redrive, e.Edit) }
 
 // CopiesWarning returns the text for letters that are Copied.
 func (deadError) CopiesWarning() string { return letters.CopiesWarning }
 
 // ShortenedWarning returns the text for letters that are Shortened.
 func (deadError) ShortenedWarning() string { return letters.ShortenedWarning }
+
+// Why returns the reason of their death, with the number of failures if those were the reason.
+func (e deadError) Why() string {
+	switch {
+	case e.Reason != api.DeathFailures:
+		return e.Reason
+	case len(e.IDs) == 1:
+		return "it failed " + plural(e.Failures, "time")
+	}
+	return "each failed up to " + plural(e.Failures, "time")
+}
 
 // Samples returns some of the dead letters.
 func (e deadError) Samples() []client.MessageID { return e.IDs[:min(len(e.IDs), samplesShown)] }
@@ -47,7 +62,11 @@ func (c *caller) deadLetters(r *http.Request) (view, error) {
 	for _, cause := range d.All {
 		e := deadError{Cause: cause}
 		if e.Command != nil {
-			e.Offers = c.offers(url.Values{"queue": {d.Queue}, "died-in": {e.DiedIn}, "error": {e.Key}}, "redrive")
+			e.Redrive = c.offers(url.Values{"queue": {d.Queue}, "died-in": {e.DiedIn}, "error": {e.Key}}, "redrive")
+		}
+		e.Edit = c.offers(url.Values{"queue": {d.Queue}, "id": {e.IDs[0].String()}}, "message-edit")
+		if len(e.IDs) > 1 {
+			e.Edit[0].Label += " the first"
 		}
 		d.Errors = append(d.Errors, e)
 	}

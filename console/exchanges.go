@@ -6,9 +6,11 @@ import (
 	"errors"
 	"iter"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -23,6 +25,8 @@ import (
 // trafficWait limits the reading of exchanges for a sample, so that a silent shard leaves time for the findings.
 const trafficWait = 2 * time.Second
 
+const defaultExchange = "amq.default"
+
 type exchangeRow struct {
 	client.ExchangeInfo
 	Label string // its name in its vhost
@@ -30,7 +34,7 @@ type exchangeRow struct {
 }
 
 // IsDefault reports whether it is the default exchange of a vhost, which has no page.
-func (e exchangeRow) IsDefault() bool { return e.Label == "amq.default" && e.Bindings == 0 }
+func (e exchangeRow) IsDefault() bool { return e.Label == defaultExchange && e.Bindings == 0 }
 
 // exchangeRates are the messages a second that are published to an exchange, and their copies in queues.
 type exchangeRates struct {
@@ -84,6 +88,24 @@ func (s *sample) exchangeRow(e client.ExchangeInfo) exchangeRow {
 		row.exchangeRates = s.traffic.byName[e.Name].exchangeRates
 	}
 	return row
+}
+
+// linkUnroutable finds the pages on which unroutable messages can be given a binding or subscription.
+func (s *sample) linkUnroutable(ctx context.Context, conn *client.Conn) {
+	topics := sync.OnceValue(func() []string {
+		// After an error, the other topics have no link.
+		names, _, _ := collect(conn.Topics(ctx, "", client.Stale(), client.MissingShards(new([]string))), func(t client.TopicInfo) string { return t.Name })
+		return names
+	})
+	for i, u := range s.unroutable {
+		switch _, isExchange := s.traffic.byName[u.Name]; {
+		case vhost.Original(u.Name, nil) == defaultExchange:
+		case isExchange:
+			s.unroutable[i].Page = "exchanges/" + words.Path(u.Name)
+		case slices.Contains(topics(), u.Name):
+			s.unroutable[i].Page = "topics/" + words.Path(u.Name)
+		}
+	}
 }
 
 // allExchanges lists the exchanges with a vhost's prefix, and then the further built-in ones that have had a message.
@@ -152,6 +174,28 @@ type exchangeData struct {
 	exchangeRow
 	From, To   bindingList
 	Unroutable *status.Unroutable
+	BindKeys   []offer
+}
+
+// bindKeys returns a button for each key of the unroutable messages that the page shows no binding for.
+func (d *exchangeData) bindKeys(c *caller) (all []offer) {
+	const keysMax = 12
+	if d.Type != client.ExchangeDirect && d.Type != client.ExchangeTopic { // the others match no key
+		return nil
+	}
+	var keys []string
+	for _, sender := range d.Unroutable.Senders {
+		keys = append(keys, sender.Keys...)
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		if len(all) < keysMax && !slices.ContainsFunc(d.From.Rows, func(b bindingRow) bool { return b.Key == key }) {
+			o := c.offers(url.Values{"exchange": {d.Name}, "key": {key}}, "bind")[0]
+			o.Label = "Bind " + words.Quote(key)
+			all = append(all, o)
+		}
+	}
+	return all
 }
 
 func exchangePage(c *caller, r *http.Request) (view, error) {
@@ -175,6 +219,7 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 	if s := c.sampler.last(); s != nil {
 		if i := slices.IndexFunc(s.unroutable, func(u status.Unroutable) bool { return u.Name == name }); i >= 0 {
 			d.Unroutable = &s.unroutable[i]
+			d.BindKeys = d.bindKeys(c)
 		}
 	}
 	return view{Page: "exchange", Title: c.heading(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil

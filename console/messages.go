@@ -61,11 +61,21 @@ type messageRow struct {
 	Error   string
 }
 
+// NextTry says when a message that waits for a retry becomes ready.
+func (m messageRow) NextTry() string {
+	if wait := time.Until(m.ReadyAt); wait >= time.Second {
+		return "in " + words.About(wait)
+	}
+	return "now"
+}
+
 var messageTable = table.Layout[messageRow]{Columns: map[string]table.Column[messageRow]{
 	"id":        table.Number(func(m *messageRow) uint64 { return m.Place }),
 	"state":     table.Text(func(m *messageRow) string { return m.State.String() }),
 	"body":      table.Text(func(m *messageRow) string { return m.Preview }),
 	"bytes":     table.Number(func(m *messageRow) int { return m.Bytes }),
+	"attempts":  table.Number(func(m *messageRow) int { return m.Attempts }),
+	"next":      table.Number(func(m *messageRow) int64 { return m.ReadyAt.UnixMilli() }),
 	"failures":  table.Number(func(m *messageRow) int { return m.Failures }),
 	"published": table.Number(func(m *messageRow) int64 { return m.EnqueuedAt.UnixMilli() }),
 	"error":     table.Text(func(m *messageRow) string { return letters.Summary(m.Error) }),

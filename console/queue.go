@@ -50,10 +50,13 @@ func (c *caller) settingsOf(info *client.QueueInfo, fromPolicy ...string) (all [
 	q := settings.Of(info)
 	for _, s := range settings.All {
 		value := s.Format(s.Get(q))
+		drops := s.Flag == "drop-dead-letters" && info.Rules.DropDeadLetters
 		switch {
 		case s.Get(q) == s.DefaultValue() && !slices.Contains(fromPolicy, s.Flag),
-			s.Flag == "drop-dead-letters" && info.Rules.DeadLetterRoute.Set && info.Rules.DropDeadLetters: // the exchange gets them
+			drops && !(status.Queue{QueueInfo: info}).KeepsLetters(): // the exchange or target gets them
 			continue
+		case drops && info.Rules.KeepRejected:
+			value = "only overflow: rejected and failed messages are kept"
 		case s.Kind == settings.Switch && s.Get(q) == s.DefaultValue():
 			value = "off"
 		case s.Kind == settings.Switch:
@@ -119,6 +122,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 			return view{}, err
 		}
 		d.Reasons, d.Clients = e.Reasons, consumersOf(r, conn, name)
+		c.offerClose(d.Clients.Rows)
 	}
 	return view{Page: "queue", Title: c.heading(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

@@ -32,6 +32,13 @@ func TestQueuePageShowsADefaultThatAPolicyHasSet(t *testing.T) {
 		new(caller).settingsOf(&client.QueueInfo{}, "failure-limit", "retry", "drop-dead-letters"))
 }
 
+func TestQueuePageSaysWhatAProtectedQueueDrops(t *testing.T) {
+	q := client.QueueInfo{Rules: client.QueueRules{DropDeadLetters: true}}
+	require.Contains(t, new(caller).settingsOf(&q), setting{"--drop-dead-letters", "on"})
+	q.Rules.KeepRejected = true
+	require.Contains(t, new(caller).settingsOf(&q), setting{"--drop-dead-letters", "only overflow: rejected and failed messages are kept"})
+}
+
 func TestQueuePageShowsOptionsAsSettings(t *testing.T) {
 	d := queueData{QueueInfo: client.QueueInfo{Name: "jobs"}}
 	require.Empty(t, new(caller).settingsOf(&d.QueueInfo))

@@ -420,6 +420,7 @@ func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
 	if next.seesAll && len(next.unroutable) > 0 {
 		status.AddSenders(asking, conn, next.unroutable)
 	}
+	next.linkUnroutable(asking, conn)
 	next.found = s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
 		Drops: next.drops, Unroutable: next.unroutable, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
 	next.findings = finding.Rank(next.found)

@@ -271,8 +271,8 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 
 	n.publish("orders", "bad 1", "bad 1", "worse")
 	n.kill("orders", func(body string) string { return "cannot read: " + body })
-	page := n.waitFor("/console/dead/orders.dlq", "2 × cannot read: bad 1")
-	require.Contains(t, page, "1 × cannot read: worse")
+	page := n.waitFor("/console/dead/orders.dlq", "2 dead letters: cannot read: bad 1")
+	require.Contains(t, page, "1 dead letter: cannot read: worse")
 	require.Contains(t, page, "ferry dlq redrive orders.dlq --reset --reason rejected --error &#39;cannot read: worse&#39;")
 	require.NotContains(t, page, "similar error")
 

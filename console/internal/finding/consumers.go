@@ -79,10 +79,11 @@ func markStuck(s *Sample, found []Finding) (current []Finding) {
 func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Finding {
 	f := about(q, Stuck, stuck, uint64(c.Held))
 	f.Key += fmt.Sprint(" ", c.ID)
+	f.Link += "#consumers"
 	f.Title = "A consumer of " + q.Title() + " has held a message for " + words.About(held)
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
 	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases." + connectionOf(c)
-	f.Remedy, f.Command = "If its job hangs, restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)
+	f.Remedy, f.Command = "If its job hangs, close its connection or restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)
 	if c.Speed > 0 {
 		f.Remedy += " If the message only waits for a free handler, lower the prefetch."
 	}
@@ -92,6 +93,7 @@ func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Fi
 func failingConsumer(c client.ConsumerInfo, q status.Queue, now time.Time) Finding {
 	f := about(q, Degraded, failing, 0)
 	f.Key += fmt.Sprint(" ", c.ID)
+	f.Link += "#consumers"
 	f.Title = "A consumer of " + q.Title() + " keeps failing, and gets only probes"
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
 	f.Detail = status.Probes(c.Breaker, now) + connectionOf(c)

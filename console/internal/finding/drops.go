@@ -1,6 +1,7 @@
 package finding
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -34,7 +35,7 @@ var unroutable = kind{"unroutable", "exchanges or topics have unroutable message
 // because a program may publish events that no other program needs yet.
 func unroutableMessages(s *Sample) (all []Finding) {
 	for _, u := range s.Unroutable {
-		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: "dead#drops", kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
+		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: cmp.Or(u.Page, "dead#drops"), kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
 		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), "the last "+words.Ago(s.At.Sub(u.Last))
 		f.Detail = "No binding or subscription matches them."
 		for i, sender := range u.Senders[:min(len(u.Senders), membersMax)] {

@@ -232,6 +232,20 @@ func TestALargeSceneIsNarrowed(t *testing.T) {
 	require.Empty(t, s.draw(Scope{Vhost: "nothing"}).Groups)
 }
 
+func TestALargeSceneOpensOnItsTraffic(t *testing.T) {
+	s := &Scene{}
+	s.addQueue("vhost.a.idle").Published = 1e6
+	for i := range 300 {
+		s.addQueue(fmt.Sprint("vhost.b.q", i)).Published = uint64(i)
+	}
+	require.Equal(t, Scope{"b", "q256"}, s.draw(Scope{Vhost: "b"}).Scope)
+	s.publishes("shop", "", "vhost.b.q70")
+	for _, rate := range []float32{0, 6} {
+		status.Find(s.Queues, "vhost.b.q71").In = rate
+		require.Equal(t, Scope{"b", "q70"}, s.draw(Scope{}).Scope, "beside a rate of %v", rate)
+	}
+}
+
 func TestArrowsAreBounded(t *testing.T) {
 	s := &Scene{}
 	for i := range nodesMax * nodesMax {

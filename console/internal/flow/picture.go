@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/bits"
 	"net/url"
 	"slices"
 	"strings"
@@ -136,8 +137,8 @@ func (s *Scene) find(scope Scope) string {
 	return ""
 }
 
-// choose returns the nodes to draw, and sets the scope. It narrows by names and not by findings, so that
-// the next update shows the same part.
+// choose returns the nodes to draw, and sets the scope. It narrows by traffic and names, and not by findings,
+// so that the next update shows the same part.
 func (p *Picture) choose(g *graph, scope Scope, focus *node) []*node {
 	nodes := slices.SortedFunc(maps.Values(g.nodes), byName)
 	for _, n := range nodes {
@@ -146,20 +147,38 @@ func (p *Picture) choose(g *graph, scope Scope, focus *node) []*node {
 	p.Scope, p.Vhosts = scope, slices.Compact(p.Vhosts)
 	if scope.Queue == "" {
 		if p.Vhost == "" && len(nodes) > nodesMax {
-			p.Vhost, p.Narrowed = p.Vhosts[0], true
+			p.Vhost, p.Narrowed = slices.MinFunc(nodes, byTraffic).vhost, true
 		}
 		nodes = slices.DeleteFunc(nodes, func(n *node) bool { return p.Vhost != "" && !n.vhost.Is(string(p.Vhost)) })
 		if len(nodes) <= nodesMax {
 			return nodes
 		}
 		dull := func(n *node) int { return 2*last(n.kind != queue) + last(len(n.in)+len(n.out) == 0) }
-		focus, p.Narrowed = slices.MinFunc(nodes, func(a, b *node) int { return dull(a) - dull(b) }), true
+		focus, p.Narrowed = slices.MinFunc(nodes, func(a, b *node) int { return cmp.Or(byTraffic(a, b), dull(a)-dull(b)) }), true
 	}
 	if focus == nil {
 		return nil
 	}
 	p.Scope = Scope{focus.vhost, focus.name}
 	return around(focus)
+}
+
+// byTraffic sorts the busiest queue first.
+func byTraffic(a, b *node) int { return cmp.Compare(b.traffic(), a.traffic()) }
+
+// traffic ranks a queue by whether a service has lately published to it, and then by the magnitude of its totals.
+// Rates would choose another queue at each update.
+func (n *node) traffic() int {
+	if n.kind != queue || n.queues == nil {
+		return 0
+	}
+	const inUse = 65 // above every magnitude
+	q := n.queues[0]
+	rank := bits.Len64(q.Published + q.Acked)
+	if slices.ContainsFunc(n.in, func(e *edge) bool { return e.from.kind == service }) {
+		rank += inUse
+	}
+	return rank
 }
 
 // pack places groups in rows, below the heading of their vhost.
@@ -238,7 +257,7 @@ func (d *drawing) hub(b *Box, n *node) {
 			b.Link = "queues/" + words.Path(n.in[0].from.queues[0].Name) + "#consumers"
 		}
 	case *status.Unroutable:
-		b.Link = "dead#drops"
+		b.Link = cmp.Or(x.Page, "dead#drops")
 		if slices.ContainsFunc(d.Exchanges, func(e client.ExchangeInfo) bool { return e.Name == x.Name }) {
 			b.Link = "exchanges/" + words.Path(x.Name)
 		}

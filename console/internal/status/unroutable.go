@@ -18,6 +18,7 @@ const unroutableShown = 15 * time.Minute
 type Unroutable struct {
 	client.DropInfo
 	Senders []client.Use // empty if they are not known
+	Page    string       // of the exchange or topic, relative to the console; "" if it has none
 }
 
 // UnroutableOf returns the recent unroutable messages among drops, by name. It leaves out Celery's events and

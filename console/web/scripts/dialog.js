@@ -27,7 +27,7 @@
     if (!dialog.isConnected) document.body.append(dialog);
     if (!dialog.open) dialog.showModal();
     // Enter must not delete anything before the user has read the question.
-    for (const selector of ["[aria-invalid]", ".field :is(input:not([type=hidden]), select, textarea)", ".cancel"]) {
+    for (const selector of ["[aria-invalid]", ".field :invalid", ".field :is(input:not([type=hidden]), select, textarea)", ".cancel"]) {
       const first = dialog.querySelector(selector);
       if (first instanceof HTMLElement) {
         first.focus();

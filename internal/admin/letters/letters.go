@@ -88,6 +88,7 @@ type Cause struct {
 	Key         string // identifies it in a form
 	DiedIn      string
 	Reason      string
+	Failures    int    // the most that one of them had
 	Example     string // the whole error of the first
 	First, Last time.Time
 	IDs         []client.MessageID
@@ -104,6 +105,7 @@ type letter struct {
 	diedIn, reason, text string
 	at                   time.Time
 	copied               bool
+	failures             int
 }
 
 // Read groups the first dead letters in a queue that match a filter.
@@ -119,7 +121,7 @@ func Read(ctx context.Context, conn *client.Conn, queue string, f client.Filter)
 		}
 		read++
 		if m.Death != nil && m.State != client.Parked {
-			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At, m.Copied})
+			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At, m.Copied, m.Death.Failures})
 			if m.Copied {
 				c.Copied = append(c.Copied, m.ID)
 			}
@@ -158,6 +160,7 @@ func byCause(queue string, letters []letter) (all []*Cause) {
 			all = append(all, c)
 		}
 		c.IDs, c.Copied = append(c.IDs, l.id), c.Copied || l.copied
+		c.Failures = max(c.Failures, l.failures)
 		c.Shortened = c.Shortened || isShortened(l.text)
 		if l.at.Before(c.First) {
 			c.First = l.at
