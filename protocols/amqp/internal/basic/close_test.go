@@ -77,7 +77,7 @@ func TestACloseCountsAFailureOnlyForTheFirstJobOfAChannel(t *testing.T) {
 		},
 		"the broker closes the connection": func(t *testing.T, p *program) {
 			p.prefetch("ab")
-			require.Error(t, p.Qos(1, 1, false))
+			require.Error(t, recoverAll(p.Channel, false))
 			p.eventually("both are back", func() bool { return p.info().Ready == 2 })
 			require.Equal(t, []int{0, 0}, p.failures())
 		},

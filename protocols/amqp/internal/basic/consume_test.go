@@ -300,7 +300,10 @@ func TestConsume(t *testing.T) {
 			amqptest.RequireError(t, err, amqp.NotFound, "no previously declared queue")
 			_, err = p.other().Consume(p.queue, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
 			amqptest.RequireError(t, err, amqp.PreconditionFailed, "invalid arg 'x-stream-offset'")
-			amqptest.RequireError(t, p.other().Qos(1, 1, false), amqp.NotImplemented, "prefetch_size!=0")
+			sized := p.other() // the library refuses to send a basic.qos with a prefetch size
+			_, err = sized.socket.Write([]byte{1, 0, 1, 0, 0, 0, 11, 0, 60, 0, 10, 0, 0, 0, 1, 0, 1, 0, 0xce})
+			p.must(err)
+			sized.expectClose(amqp.NotImplemented, "prefetch_size!=0")
 			amqptest.RequireError(t, recoverAll(p.other().Channel, false), amqp.NotImplemented, "requeue=false")
 
 			owned, err := p.QueueDeclare("", false, false, true, false, nil)
