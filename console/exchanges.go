@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
@@ -25,8 +26,6 @@ import (
 // trafficWait limits the reading of exchanges for a sample, so that a silent shard leaves time for the findings.
 const trafficWait = 2 * time.Second
 
-const defaultExchange = "amq.default"
-
 type exchangeRow struct {
 	client.ExchangeInfo
 	Label string // its name in its vhost
@@ -34,7 +33,7 @@ type exchangeRow struct {
 }
 
 // IsDefault reports whether it is the default exchange of a vhost, which has no page.
-func (e exchangeRow) IsDefault() bool { return e.Label == defaultExchange && e.Bindings == 0 }
+func (e exchangeRow) IsDefault() bool { return e.Label == status.DefaultExchange && e.Bindings == 0 }
 
 // exchangeRates are the messages a second that are published to an exchange, and their copies in queues.
 type exchangeRates struct {
@@ -99,7 +98,8 @@ func (s *sample) linkUnroutable(ctx context.Context, conn *client.Conn) {
 	})
 	for i, u := range s.unroutable {
 		switch _, isExchange := s.traffic.byName[u.Name]; {
-		case vhost.Original(u.Name, nil) == defaultExchange:
+		case u.ByDefault():
+			s.unroutable[i].Page = "queues"
 		case isExchange:
 			s.unroutable[i].Page = "exchanges/" + words.Path(u.Name)
 		case slices.Contains(topics(), u.Name):
@@ -189,7 +189,9 @@ func (d *exchangeData) bindKeys(c *caller) (all []offer) {
 	}
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		if len(all) < keysMax && !slices.ContainsFunc(d.From.Rows, func(b bindingRow) bool { return b.Key == key }) {
+		// The trace shortens a long key, and a form loses spaces and control characters.
+		exact := !strings.HasSuffix(key, "…") && key == strings.TrimSpace(key) && !strings.ContainsFunc(key, unicode.IsControl)
+		if exact && len(all) < keysMax && !slices.ContainsFunc(d.From.Rows, func(b bindingRow) bool { return b.Key == key }) {
 			o := c.offers(url.Values{"exchange": {d.Name}, "key": {key}}, "bind")[0]
 			o.Label = "Bind " + words.Quote(key)
 			all = append(all, o)

@@ -25,6 +25,9 @@ const (
 	dropsWait   = time.Second // a silent shard must leave time for the other findings
 	reconnect   = time.Second
 
+	// Samples are more frequent while a cluster forms, or its first page would still say that it has no leader.
+	startTime, startEvery = 10 * time.Second, 250 * time.Millisecond
+
 	// Without visitors the sampler only continues the charts. It then rests so long for each queue, up to a limit.
 	unvisitedRest = 10 * queueRest
 	unvisitedMax  = 30 * time.Second
@@ -120,6 +123,12 @@ func (s *sample) upToDate(shard string) bool {
 	return s.cluster.Sharded() && g.Leader != ""
 }
 
+// isFormed reports whether the first shard has a leader, and only healthy members.
+func (s *sample) isFormed() bool {
+	groups := s.cluster.Groups
+	return len(groups) > 0 && groups[0].Leader != "" && !slices.ContainsFunc(groups[0].Members, func(m client.MemberInfo) bool { return !m.Healthy })
+}
+
 // couldSee reports whether a queue would be in the sample if it had existed. s may be nil.
 func (s *sample) couldSee(queue string) bool {
 	return s != nil && s.counts.leftOut == 0 && (s.may == nil || s.may(access.Any, queue))
@@ -180,7 +189,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 	watching.Go(func() { s.outages.Watch(ctx, conn) })
 	watching.Go(func() { s.wiring.serve(ctx, conn, s.last) })
 	var visitor chan struct{} // waits for the next sample
-	for {
+	for started, starting := time.Now(), true; ; {
 		began := time.Now()
 		next, err := s.read(ctx, conn)
 		s.mu.Lock()
@@ -194,6 +203,9 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		}
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
+			if starting = starting && time.Since(started) < startTime && !next.isFormed(); starting {
+				rest = startEvery
+			}
 			rest = max(rest, sampleRest*next.took, time.Duration(next.counts.listed)*queueRest)
 		}
 		if !s.rest(ctx, conn, rest) {

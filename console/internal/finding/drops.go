@@ -38,13 +38,16 @@ func unroutableMessages(s *Sample) (all []Finding) {
 		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: cmp.Or(u.Page, "dead#drops"), kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
 		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), "the last "+words.Ago(s.At.Sub(u.Last))
 		f.Detail = "No binding or subscription matches them."
+		f.Remedy = "Correct the sender's routing key, or bind a queue for it. An alternate exchange can keep such messages."
+		if u.ByDefault() {
+			f.Detail, f.Remedy = "Their routing key names no queue.", "Correct the queue's name in the sender, or create that queue."
+		}
 		for i, sender := range u.Senders[:min(len(u.Senders), membersMax)] {
 			if i == 0 {
 				f.Aside = sentKeys(sender) + " · " + f.Aside
 			}
 			f.Detail += "\n" + sentKeys(sender) + ", the last " + words.Ago(s.At.Sub(sender.Last))
 		}
-		f.Remedy = "Correct the sender's routing key, or bind a queue for it. An alternate exchange can keep such messages."
 		all = append(all, f)
 	}
 	return all

@@ -21,6 +21,12 @@ type Unroutable struct {
 	Page    string       // of the exchange or topic, relative to the console; "" if it has none
 }
 
+// DefaultExchange routes a message to the queue that its key names.
+const DefaultExchange = "amq.default"
+
+// ByDefault reports whether the messages were sent to DefaultExchange.
+func (u Unroutable) ByDefault() bool { return vhost.Original(u.Name, nil) == DefaultExchange }
+
 // UnroutableOf returns the recent unroutable messages among drops, by name. It leaves out Celery's events and
 // commands, which often have no listener.
 func UnroutableOf(drops []client.DropInfo, now time.Time) (all []Unroutable) {

@@ -1,16 +1,22 @@
-// A flow that is wider than the window opens on the chosen queue, or on the worst badge. After that, only
-// the user scrolls it.
+// A flow that is larger than its frame shows the chosen queue, or the worst badge, until the user scrolls it.
 (() => {
   "use strict";
+
+  let shown = "0 0";
 
   function reveal() {
     const flow = document.getElementById("flow");
     if (!flow) return; // an update may bring it
-    document.removeEventListener("page:updated", reveal);
-    const box = [".focus", ".urgent", ".blocked", ".marked"].map(kind => flow.querySelector(`.box${kind}`)).find(Boolean);
+    const position = () => `${flow.scrollLeft} ${flow.scrollTop}`;
+    if (position() !== shown) return;
+    const marked = [".focus", ".urgent", ".blocked", ".marked"].map(kind => flow.querySelector(`.box${kind}`)).find(Boolean);
+    const boxes = marked ? [marked] : [...flow.querySelectorAll(".box")];
+    const [box] = boxes.map(x => x.getBoundingClientRect()).sort((a, b) => a.left - b.left);
     if (!box) return;
-    const {left, width} = box.getBoundingClientRect();
-    flow.scrollLeft += left - flow.getBoundingClientRect().left - (flow.clientWidth - width) / 2;
+    const frame = flow.getBoundingClientRect();
+    flow.scrollLeft += box.left - frame.left - (flow.clientWidth - box.width) / 2;
+    flow.scrollTop += box.top - frame.top - (flow.clientHeight - box.height) / 2;
+    shown = position();
   }
 
   document.addEventListener("page:updated", reveal);

@@ -324,7 +324,7 @@ func (r report) print(out io.Writer) {
 	fmt.Fprintf(out, "money      %.2f charged - %.2f refunded = %.2f of shipped goods\n",
 		float64(r.charged)/100, float64(r.refunded)/100, float64(r.sold)/100)
 	fmt.Fprintf(out, "stock      %s (beginning = left + taken)\n", strings.Join(r.stock, ", "))
-	fmt.Fprintf(out, "providers  %d charges, %d refunds, %d mails and %d notifications for %d events\n",
+	fmt.Fprintf(out, "providers  %d charges, %d refunds, %d mails and %d notifications (at most once) for %d events\n",
 		len(c.done["charge"]), len(c.done["refund"]), len(c.done["mail"]), len(c.done["push"]), r.events)
 	fmt.Fprintf(out, "           %d repeated calls, done once; refused while e-mail was down: %d\n", c.repeated, c.refused)
 	for _, text := range r.errors[:min(len(r.errors), errorsShown)] {

@@ -122,8 +122,8 @@ func (l *live) serve(ctx context.Context) error {
 		return err
 	}
 	l.moveConsoleFrom(leader)
-	l.screen.print(fmt.Sprintf("\nThe shop is open: %s\n\n%sCtrl-C finishes the orders, audits them and deletes the data. The shop stops by itself at %s.\n\n",
-		l.page("flow"), menu, time.Now().Add(l.length).Format("15:04")))
+	l.screen.print(fmt.Sprintf("\nThe shop is open: %s\nFor the console's commands: export FERRY_URL=%s\n\n%sCtrl-C finishes the orders, audits them and deletes the data. The shop stops by itself at %s.\n\n",
+		l.page("flow"), l.cluster.URL(0), menu, time.Now().Add(l.length).Format("15:04")))
 	rng := rand.New(rand.NewPCG(l.seed, 0))
 	tick, end := time.Tick(orderTime), time.After(l.length)
 	for err == nil {
@@ -164,7 +164,7 @@ func (l *live) order(ctx context.Context, rng *rand.Rand) error {
 	if l.poison > 0 {
 		l.poison--
 		p.poison()
-		l.say("order %d is poison; see its dead letter at %s", o.ID, l.page("dead"))
+		l.say("order %d is poison; in a few seconds, see its dead letter at %s", o.ID, l.page("dead"))
 	}
 	return l.customers.place(ctx, p)
 }
