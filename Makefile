@@ -219,7 +219,7 @@ sim: ## simulate SEEDS clusters under faults, from SEED on; SEED=n without SEEDS
 		-test.parallel $$(nproc) -from $(SEED) -seeds $(SEEDS) -time $(SIMTIME) -length 78s)
 
 mutants: ## apply known bugs to copies, one by one: each must be found (MUTANTS="03 12": some)
-	go run ./jepsen/mutants -seed $(SEED) $(MUTANTS)
+	go run ./jepsen/mutants -keep -seed $(SEED) $(MUTANTS)
 
 mutants-fsm: ## those that Go tests must find, without a cluster
 	go run ./jepsen/mutants -tests

@@ -113,6 +113,8 @@ jobs:
           path: |
             build/prove
             build/*/failed
+            /tmp/ferry-mutant-*
+            !/tmp/ferry-mutant-*/tree
             **/testdata/fuzz
             **/testdata/rapid
           retention-days: 30
