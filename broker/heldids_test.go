@@ -27,7 +27,11 @@ func idsTest(t *testing.T, replicas uint32, test func(t *testing.T, s *takeStage
 		s.declare("payments", remembering, client.QueueOptions{})
 		s.declare("other", remembering, client.QueueOptions{})
 		s.publishIDs("other", 10)
-		test(t, s, func(live int64) { s.a.monitor.heapFull.Store(s.a.o.Budget.NoteHeap(live, 160_000)) })
+		test(t, s, func(live int64) {
+			for range time.Minute / sampleEvery {
+				s.a.monitor.noteHeap(live, 160_000)
+			}
+		})
 	}, func(o *Options) { o.BacklogLimit = 80_000 })
 }
 
@@ -58,7 +62,8 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 			near := use(alarm - 18_000)
 			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
 			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
-			require.NoError(t, send("payments"))
+			s.a.monitor.noteHeap(alarm-2000, 160_000)
+			require.NoError(t, send("payments"), "the copies of a snapshot are planned already")
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)
 

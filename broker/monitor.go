@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/slowdisk"
 )
@@ -134,7 +135,20 @@ func (m *monitor) sampleHeap() {
 	if m.o.Heap == nil { // the heap is not watched
 		return
 	}
-	live, limit := m.o.Heap()
+	m.noteHeap(m.o.Heap())
+}
+
+func (m *monitor) noteHeap(live, limit int64) {
+	var ids uint64
+	if live > limit/4 { // the count visits all queues, and no hold is near in a smaller heap
+		for _, rep := range m.replicas.all() {
+			rep.group.View(func(s fsm.View) {
+				_, memory := s.LargestIDOwner()
+				ids += memory
+			})
+		}
+	}
+	m.o.Budget.NoteIDs(int64(ids), live, limit)
 	if is := m.o.Budget.NoteHeap(live, limit); m.heapFull.Swap(is) != is {
 		m.log.Warn("memory alarm", "on", is, "live_bytes", live, "limit_bytes", limit)
 	}

@@ -45,7 +45,8 @@ type Budget struct {
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
 	heapShort, heapHigh, heapFull atomic.Bool
-	heapLive, heapLeft            atomic.Int64 // see Share.Heap
+	ids, heapLeft                 atomic.Int64 // see Share.IDs
+	rests                         []int64      // see NoteIDs
 	peakSince                     time.Time    // when the heap reached three quarters of its limit; zero: it is below
 }
 

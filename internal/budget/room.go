@@ -204,12 +204,13 @@ func (s *Share) BeforeAlarm(limit, used int64) int64 {
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
 func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
 
-// Heap returns the live heap, and how far it is from the alarm that stops all shards. s may be nil.
-func (s *Share) Heap() (live, left int64) {
+// IDs returns the memory of the node's deduplication IDs, and how far the heap without its peaks is from the alarm
+// that stops all shards. s may be nil.
+func (s *Share) IDs() (memory, left int64) {
 	if s == nil {
 		return 0, plenty
 	}
-	return s.of.heapLive.Load(), s.of.heapLeft.Load()
+	return s.of.ids.Load(), s.of.heapLeft.Load()
 }
 
 // weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.

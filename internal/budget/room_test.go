@@ -88,9 +88,12 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	b := New(Options{Memory: 256 * mib})
 	join(b, false)[0].Update(Usage{Messages: 128 * mib, FreeDisk: plenty})
 	blocked := b.Publishes.Open(nil)
+	lasting := func(live int64) (alarm bool) { // a peak would raise it after peakMax
+		return b.NoteHeap(live+b.Connections.Used(), b.Memory) || !b.peakSince.IsZero()
+	}
 	fill := func() (alarm bool) {
 		for range 20 {
-			alarm = b.NoteHeap(150*mib+b.Connections.Used(), b.Memory)
+			alarm = lasting(150 * mib)
 			for b.Connections.Open(nil).Take(100 << 10) {
 			}
 		}
@@ -99,7 +102,7 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	blocked.Rest(1)
 	require.False(t, fill())
 	require.Greater(t, b.Connections.Used(), int64(8*mib))
-	require.False(t, b.NoteHeap((150+30)*mib+b.Connections.Used(), b.Memory), "the copies of a large message fit")
+	require.False(t, lasting((150+30)*mib), "the copies of a large message fit")
 
 	b.SetDisplacer(func(string, int) func() bool {
 		blocked.Close()

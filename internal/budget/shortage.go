@@ -2,6 +2,7 @@ package budget
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -141,12 +142,46 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 }
 
 // Snapshots and scans of a large backlog copy parts of it for a while. Stopping all publishers would not free
-// those copies, and holds already keep every queue from growing. So if messages take one part in peakPart of the
-// memory, the heap may stay between the two marks of NoteHeap for peakMax.
+// those copies. So if messages take one part in peakPart of the memory, the heap may stay between the two marks of
+// NoteHeap for peakMax. Holds then count on one part in peakLeftPart being left, so only small queues can grow.
 const (
-	peakPart = 4
-	peakMax  = 30 * time.Second
+	peakPart     = 4
+	peakMax      = 30 * time.Second
+	peakLeftPart = 48
 )
+
+// passesPeak reports whether the heap has such a peak.
+func (b *Budget) passesPeak(live, limit int64) bool {
+	if live < limit-limit/4 {
+		b.peakSince = time.Time{}
+		return false
+	}
+	if b.peakSince.IsZero() {
+		b.peakSince = time.Now()
+	}
+	var messages int64
+	for _, s := range b.all() {
+		u := s.usage.Load()
+		messages += u.Messages + u.Histories - u.Ahead
+	}
+	large := b.Memory > 0 && messages >= b.Memory/peakPart
+	return large && live < limit-limit/8 && !b.heapHigh.Load() && time.Since(b.peakSince) < peakMax
+}
+
+// restSamples is the number of calls of NoteIDs that outlast a snapshot.
+const restSamples = 60
+
+// NoteIDs records the part of the live heap that deduplication IDs take. The rest counts with its lowest recent
+// size, which is without the copies of a snapshot. Only one goroutine may call it.
+func (b *Budget) NoteIDs(ids, live, limit int64) {
+	b.rests = append(b.rests[max(0, len(b.rests)+1-restSamples):], live-ids)
+	stopsAll := limit - limit/4
+	if b.Replicas() > 1 {
+		stopsAll = limit - limit/8
+	}
+	b.ids.Store(ids)
+	b.heapLeft.Store(max(0, stopsAll-ids-slices.Min(b.rests)))
+}
 
 // NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
 // publishes: from three quarters of the limit on. With several replicas, only those above an equal share
@@ -158,16 +193,20 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		on.Store(is)
 		return is
 	}
-	var messages, histories int64
+	wasHigh := b.heapHigh.Load() || !b.peakSince.IsZero()
+	passes := b.passesPeak(live, limit)
+	var messages int64
 	for _, s := range b.all() {
 		u := s.usage.Load()
 		fills := u.Messages + limit - limit/4 - live
-		s.fillsHeap.Store(fills)
 		s.ownHeap.Store(max(1, fills+u.Histories-u.Ahead))
+		if passes {
+			fills = u.Messages + b.Memory/peakLeftPart
+		}
+		s.fillsHeap.Store(fills)
 		messages += u.Messages
-		histories += u.Histories - u.Ahead
 	}
-	if b.Memory > 0 && !b.heapHigh.Load() && b.peakSince.IsZero() {
+	if b.Memory > 0 && !wasHigh {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
 		free, most := limit-limit/4-live, b.Memory/connectionsPart
 		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier. With
@@ -181,24 +220,11 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		room := b.Connections.Used() + max(0, free) + b.Memory/latePart
 		b.Connections.setLimit(min(room+room/7, most)) // a pool keeps its last eighth back
 	}
-	stopsAll := limit - limit/4
-	if b.Replicas() > 1 {
-		stopsAll = limit - limit/8
-	}
-	b.heapLive.Store(live)
-	b.heapLeft.Store(max(0, stopsAll-live))
 	hold(&b.heapShort, limit-limit/4-limit/16)
-	if live < limit-limit/4 {
-		b.peakSince = time.Time{}
-	} else if b.peakSince.IsZero() {
-		b.peakSince = time.Now()
-	}
-	full = hold(&b.heapFull, limit-limit/8)
-	mayPass := b.Memory > 0 && messages+histories >= b.Memory/peakPart && time.Since(b.peakSince) < peakMax
-	if mayPass && !full && !b.heapHigh.Load() {
+	if passes {
 		return false
 	}
-	high := hold(&b.heapHigh, limit-limit/4)
+	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
 	return full || (high && b.Replicas() <= 1)
 }
 

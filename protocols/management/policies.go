@@ -127,7 +127,7 @@ func (c *call) warnOfLosses(p access.Policy, change func(*access.Extras)) {
 			"count", len(queues), "queues", strings.Join(queues[:min(len(queues), lossesLogged)], "; "))
 	}
 	if losses := effects.Losses; len(losses) > 0 {
-		c.o.Logger.Warn("a change of a policy deletes messages, or may fill a node", "vhost", string(c.vhost), "policy", c.path["name"],
+		c.o.Logger.Warn("a change of a policy deletes messages", "vhost", string(c.vhost), "policy", c.path["name"],
 			"count", len(losses), "losses", strings.Join(losses[:min(len(losses), lossesLogged)], "; "))
 	}
 	if p.Definition == nil { // it is deleted

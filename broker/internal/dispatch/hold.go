@@ -40,7 +40,7 @@ type rooms struct {
 	disk, memory budget.Room
 	spare        int64 // the memory that messages can still take before an alarm
 	heapShort    bool  // a queue needs more memory from its first message on, beside that of the message
-	heapLeft     int64 // see Share.Heap
+	heapLeft     int64 // see Share.IDs
 }
 
 // blamesIDs reports whether deduplication IDs with so much memory are a main reason for a full heap.
@@ -100,10 +100,9 @@ func (d *Dispatcher) rooms() (r rooms, tight bool) {
 	r.disk, r.memory = share.Rooms(int64(d.queue.bytes+d.inFlight.bytes), alone)
 	r.memory.Used += d.overhead.histories // the backlogs of queues include them
 	r.heapShort, r.spare = share.HeapShort(), share.BeforeAlarm(d.node.o.BacklogLimit, used)
-	var live int64
-	live, r.heapLeft = share.Heap()
-	mostIDs := uint64(max(0, live-r.memory.Used))
-	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort || r.holdsIDs(mostIDs)) && d.alarms() == 0
+	var ids int64
+	ids, r.heapLeft = share.IDs()
+	return r, d.route == Leads && (r.disk.Tight() || r.memory.Tight() || r.heapShort || r.holdsIDs(uint64(ids))) && d.alarms() == 0
 }
 
 func storesMessages(k command.Kind) bool {
@@ -331,7 +330,7 @@ func (d *Dispatcher) Held() []HeldQueue {
 
 // IDsHeldAt returns the least memory of a queue's deduplication IDs that could hold it, if nothing else grows.
 func (d *Dispatcher) IDsHeldAt(ids int64, memory budget.Room) int64 {
-	_, left := d.share().Heap()
+	_, left := d.share().IDs()
 	return max((ids+left)/(8+idsCopied)*8, idsLeast*memory.Reserve, memory.Used)
 }
 
