@@ -81,10 +81,10 @@ type arena struct {
 
 	credentials credentials
 	awsKeys     client.AWSKeys // of the workloads; zero without users
+	logFiles    logFiles
 
 	// Only of the set Shards.
 	shards   shards.Plan // nil: the cluster has only main
-	logFiles logFiles
 	usage    usage.Cluster
 	measured *history.Storage
 	stock    *workload.Stock // nil if the nemesis needs none
@@ -140,7 +140,7 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 		}
 	}
 	for i := range count {
-		if err := a.addMachine(fmt.Sprintf("n%d", i+1), p.set == Shards); err != nil {
+		if err := a.addMachine(fmt.Sprintf("n%d", i+1)); err != nil {
 			return nil, err
 		}
 	}
@@ -158,7 +158,7 @@ func (a *arena) mountMemory() error {
 	return nil
 }
 
-func (a *arena) addMachine(name string, sharded bool) error {
+func (a *arena) addMachine(name string) error {
 	m := &machine{}
 	var err error
 	if m.host, err = a.lab.AddHost(name); err != nil {
@@ -169,10 +169,7 @@ func (a *arena) addMachine(name string, sharded bool) error {
 	if err := errors.Join(os.Mkdir(backing, 0o700), os.Mkdir(mount, 0o700)); err != nil {
 		return err
 	}
-	o := ferryfs.Options{Backing: backing, Mountpoint: mount}
-	if sharded {
-		o.Changed = func(path string) { a.logFiles.keep(backing, path) }
-	}
+	o := ferryfs.Options{Backing: backing, Mountpoint: mount, Changed: func(path string) { a.logFiles.keep(backing, path) }}
 	if m.disk, err = ferryfs.Mount(o); err != nil {
 		return err
 	}

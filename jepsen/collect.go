@@ -58,6 +58,9 @@ func (a *arena) committed(ctx context.Context, group uint32, replicas []history.
 			entries = logcheck.Fill(entries, old)
 		}
 	}
+	if len(entries) > 0 && entries[0].Index > 1 { // even a node with a long log deletes it when it installs a snapshot
+		entries = logcheck.Prepend(entries, a.logFiles.read(group, a.logf))
+	}
 	floor := int64(agreeFloor)
 	if a.shards != nil {
 		floor = 1 // a replica that has just moved has a short log

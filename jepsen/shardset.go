@@ -13,7 +13,6 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
-	"github.com/ferrymq/ferrymq/jepsen/logcheck"
 	"github.com/ferrymq/ferrymq/jepsen/shards"
 	"github.com/ferrymq/ferrymq/jepsen/storage"
 	"github.com/ferrymq/ferrymq/jepsen/watch"
@@ -215,7 +214,6 @@ func (a *arena) shardLogs(run *history.Run) (verdicts []check.Verdict, _ error) 
 		if err != nil {
 			return verdicts, fmt.Errorf("shard %s: %w", s.Name, err)
 		}
-		log = logcheck.Prepend(log, a.logFiles.read(s.Group, a.logf))
 		for i := range log {
 			log[i].Group = s.Group
 		}
