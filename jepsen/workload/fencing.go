@@ -18,6 +18,10 @@ const (
 	fencingLocks = 3
 	fencingLease = time.Second
 	fencingHold  = 250 * time.Millisecond // the longest average time for which holders keep a lock
+
+	// Leases outlast an outage, so a short run may hardly pass a lock on. The workload then goes on for a while.
+	fencingGrants   = 50
+	fencingOvertime = 6 * time.Second
 )
 
 // Fencing uses queues with one message as locks. The lease is the lock, and its
@@ -28,6 +32,7 @@ type Fencing struct {
 	publisher *Client // publishes the locks' messages
 	id        uint32  // its producer number
 	seq       atomic.Uint64
+	grants    atomic.Int64
 	locks     [fencingLocks]resource
 	hold      time.Duration
 	ending    atomic.Bool // locks are removed
@@ -74,11 +79,17 @@ func (w *Fencing) Run(ctx context.Context, _ *Env) error {
 		w.release(ctx, l)
 	}
 	<-ctx.Done()
+	overtime, cancel := context.WithTimeout(w.over, fencingOvertime)
+	defer cancel()
+	for w.grants.Load() < fencingGrants && overtime.Err() == nil {
+		sleep(overtime, w.hold)
+	}
 	return w.err()
 }
 
 // holder works while it has the lock.
 func (w *Fencing) holder(l *resource, d *Delivery, place int) {
+	w.grants.Add(1)
 	r := w.randOf(d)
 	l.write(d)
 	switch n := r.IntN(20); {
