@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -57,6 +58,10 @@ func (w *FIFO) Run(ctx context.Context, e *Env) error {
 	for i := range 2 {
 		w.produce(ctx, i+2, e.Rate/2-waiting, w.async)
 	}
+	// A client that was refused sends one frame at a time, so only a new one has a chain in flight.
+	for i := 0; sleep(ctx, time.Second/2); i++ {
+		w.startProducer(ctx, i, func(p *producer) { w.unevenBurst(ctx, p) }, client.WithRetryBusy())
+	}
 	w.producing.Wait()
 	return w.err()
 }
@@ -92,6 +97,16 @@ func (w *FIFO) asyncBurst(ctx context.Context, p *producer) {
 		sleep(ctx, 100*time.Microsecond)
 	}
 	p.awaitOutcomes()
+}
+
+// unevenBurst publishes large and small messages in turn. The queue holds only one of the large ones, and
+// has room for the small one behind a refused one.
+func (w *FIFO) unevenBurst(ctx context.Context, p *producer) {
+	w.one(ctx, p) // opens the session, or the burst would wait for that in one frame
+	for _, size := range slices.Repeat([]int{fifoFullBytes/2 + 1, 0}, 4) {
+		w.check(p.PublishAsync(ctx, fifoFull, p.key(), size, func(err error) { w.check(err) }))
+		sleep(ctx, 100*time.Microsecond)
+	}
 }
 
 func (w *FIFO) async(ctx context.Context, p *producer) {
