@@ -32,7 +32,8 @@ run() {
 	case $1 in
 	faults) # A node gives up an SQS request after 10 s, so only a longer fault shows what it answers then.
 		seeded jepsen-secure &&
-			faults jepsen-sqs --set protocols --workload sqs --nemesis isolate-leader --time 15s --rate 300
+			faults jepsen-sqs --set protocols --workload sqs --nemesis isolate-leader --time 15s --rate 300 &&
+			{ grep -q 'answered as unknown' "$dir"/*/verdicts.json || ! echo "prove: no SQS client saw an unknown outcome"; }
 		;;
 	features) seeded jepsen-features ;;
 	backlog) seeded test-power ROUNDS=10 ;;
