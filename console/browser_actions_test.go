@@ -26,6 +26,7 @@ import (
 )
 
 func TestEveryActionInABrowser(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	first, site := startBrowser(t), serveConsole(t, console.Options{Conn: conn, Write: true})
 	stories := []struct {

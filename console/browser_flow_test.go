@@ -14,6 +14,7 @@ import (
 )
 
 func TestFlowInABrowser(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	const markup = `</title></svg><img src=x>`
 	ctx, shop := t.Context(), vhost.Name("shop")
@@ -59,6 +60,7 @@ func TestFlowInABrowser(t *testing.T) {
 }
 
 func TestFlowFitsAPipelineWithAMistypedKey(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	ctx, sender := t.Context(), dial(t, c, "order")
 	_, err := conn.CreateExchange(ctx, "events", client.Exchange{Type: client.ExchangeTopic})

@@ -17,6 +17,7 @@ import (
 )
 
 func TestLoginInABrowser(t *testing.T) {
+	t.Parallel()
 	c := nodestest.Start(t, nodes.Options{Nodes: 1, Secure: true}).Cluster
 	conn := dial(t, c, "test")
 	require.NoError(t, conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))

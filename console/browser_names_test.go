@@ -71,6 +71,7 @@ func (u user) walk() (seen map[string]bool) {
 }
 
 func TestConsoleUsesTheNamesOfAMQP(t *testing.T) {
+	t.Parallel()
 	const eu vhost.Name = "/eu <marquee>"
 	n := amqptest.Start(t)
 	u := user{startBrowser(t), serveConsole(t, console.Options{Conn: n.Conn, Write: true}), n.Conn}

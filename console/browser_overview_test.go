@@ -216,6 +216,7 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 }
 
 func TestBrokenWorkerIsShownWhileItsQueueFlows(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	ctx, node := t.Context(), c.Nodes()[0]
 	require.NoError(t, conn.CreateQueue(ctx, "mails", client.QueueSettings{Breaker: true}))

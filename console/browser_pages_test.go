@@ -101,6 +101,7 @@ func TestOverviewOfAShop(t *testing.T) {
 }
 
 func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
+	t.Parallel()
 	c, conn := startShop(t)
 	ctx, node := t.Context(), c.Nodes()[0]
 	const text = "می\u200cخواهم 👩\u200d👩\u200d👧 "

@@ -48,6 +48,7 @@ func (u user) opensFinding(key string) {
 }
 
 func TestFromAFindingToItsRepair(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	ctx, first, site := t.Context(), startBrowser(t), serveConsole(t, console.Options{Conn: conn, Write: true})
 	u := user{first, site, conn}

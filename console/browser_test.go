@@ -113,6 +113,7 @@ func publish(t *testing.T, conn *client.Conn, queue string, n int, body string) 
 }
 
 func TestConsoleInABrowser(t *testing.T) {
+	t.Parallel()
 	c, conn := startCluster(t)
 	first := startBrowser(t)
 	ctx := t.Context()

@@ -19,6 +19,7 @@ import (
 )
 
 func TestFindingAMessageInABrowser(t *testing.T) {
+	t.Parallel()
 	const markup = `"><img id=injected src=x>&amp;#`
 	node := doortest.Start(t)
 	u := user{startBrowser(t), serveConsole(t, console.Options{Conn: node.Conn}), node.Conn}
@@ -56,6 +57,7 @@ func TestFindingAMessageInABrowser(t *testing.T) {
 }
 
 func TestSearchingTheQueuesInABrowser(t *testing.T) {
+	t.Parallel()
 	node := doortest.Start(t, "--trace-events", "20")
 	u := user{startBrowser(t), serveConsole(t, console.Options{Conn: node.Conn}), node.Conn}
 	u.create("payments", client.QueueSettings{})

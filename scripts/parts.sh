@@ -49,6 +49,9 @@ files() {
 # The folders whose tests belong to make test-tools, as a regular expression.
 export harness='jepsen|internal/testkit/nodes'
 
+# Many tests wait for disks and timers, so more of them run at once than there are cores.
+export at_once=$(($(getconf _NPROCESSORS_ONLN) + 2))
+
 # Builds the program that the tests start.
 build() {
 	export FERRY_BINARY="$dir/ferry"

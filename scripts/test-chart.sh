@@ -8,7 +8,7 @@ target=test-chart
 need shellcheck command -v shellcheck
 
 export HELM="$PWD/build/helm"
-if shellcheck charts/ferrymq/files/*.sh && go test -C scripts/release -count=1 -vet=off -timeout 15m "$@" ./kubernetes; then
+if shellcheck charts/ferrymq/files/*.sh && go test -C scripts/release -count=1 -vet=off -parallel 4 -timeout 15m "$@" ./kubernetes; then
 	echo "$target: ok"
 else
 	echo "$target: FAILED"

@@ -56,7 +56,7 @@ node_lint() {
 }
 
 # module FOLDER tests|race_tests
-module() (cd "$1" && "$2" ./...)
+module() (cd "$1" && "$2" -parallel "$at_once" ./...)
 
 require_c
 part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/container/test.sh scripts/test-doors.sh scripts/test-frameworks.sh scripts/test-oslo.sh \

@@ -18,9 +18,6 @@ cd "$(dirname "$0")/.." || exit 1
 target=${1:-test}
 . scripts/parts.sh
 
-# Many tests wait for disks and timers, so more of them run at once than there are cores.
-at_once=$(($(getconf _NPROCESSORS_ONLN) + 2))
-
 # The packages below these folders only measure, show or test the broker. Each is one more program to link.
 aids='cmd/ferry/internal/bench|examples|internal/testkit'
 

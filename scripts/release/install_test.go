@@ -11,6 +11,7 @@ import (
 
 // The steps share one system, because it takes a minute to install. Each needs the one before.
 func TestInFreshDebian(t *testing.T) {
+	t.Parallel()
 	s := bootDebian(t)
 	install := "apt-get -y install /release/ferrymq_*_" + runtime.GOARCH + ".deb"
 	step := func(name string, f func(t *testing.T)) {

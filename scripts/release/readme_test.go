@@ -17,6 +17,7 @@ import (
 
 // The README's commands run word for word, so this test needs the default ports of `ferry dev`.
 func TestFirstScreenInFreshClone(t *testing.T) {
+	t.Parallel()
 	screen, clone := firstScreen(t), t.TempDir()
 	run(t, "../clone.sh", clone)
 	shell := func(script string) string {
