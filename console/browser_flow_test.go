@@ -47,7 +47,7 @@ func TestFlowInABrowser(t *testing.T) {
 	require.Equal(t, before, b.eval(places))
 	require.Empty(t, b.eval(`every("main img").map(nameOf)`))
 	require.NotContains(t, b.eval(`[document.getElementById("flow").textContent]`)[0], "vhost.shop")
-	b.checkLooks("flow", func(look string) {
+	b.checkLooks("flow-amqp", func(look string) {
 		require.Empty(t, b.eval(`every(".flow text").filter(e => e.getComputedTextLength() > e.parentNode.width.baseVal.value).map(e => e.textContent)`), "clipped, %s", look)
 	})
 	b.do(chromedp.EmulateViewport(390, 800))
