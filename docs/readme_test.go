@@ -22,7 +22,7 @@ func TestReadmeFigures(t *testing.T) {
 		`a single confirm, in ms (\|.*)`:          `publish at a time, median, in ms N\n`,
 		`send each other (\S+) bytes`:             `\n\| FerryMQ, AMQP \| N \|`,
 		`byte of JSON, and (\S+) with`:            `#compress-the-traffic-between-zones\) \| N \|`,
-		`the leader is killed, in ms (\|.*)`:      `the leader is killed, in ms N\n`,
+		`process is killed, in ms (\|.*)`:         `process is killed, in ms N\n`,
 		`two million waiting messages in (\S+) M`: `two million waiting messages \| N MiB`,
 	} {
 		if figure := regexp.MustCompile(sentence).FindStringSubmatch(readme); assert.NotNil(t, figure, sentence) {
