@@ -20,6 +20,9 @@ const (
 	fifoBurst     = 48      // messages
 	fifoBurstBody = 1 << 10 // the largest one
 	fifoBursts    = 1       // of a producer in a second
+
+	// fifoNewClients send one burst each. Many of them would starve each other after an outage.
+	fifoNewClients = 4
 )
 
 // FIFO has producers that publish in order, each on one connection, and one
@@ -59,7 +62,7 @@ func (w *FIFO) Run(ctx context.Context, e *Env) error {
 		w.produce(ctx, i+2, e.Rate/2-waiting, w.async)
 	}
 	// A client that was refused sends one frame at a time, so only a new one has a chain in flight.
-	for i := 0; sleep(ctx, time.Second/2); i++ {
+	for i := 0; i < fifoNewClients && sleep(ctx, time.Second/2); i++ {
 		w.startProducer(ctx, i, func(p *producer) { w.unevenBurst(ctx, p) }, client.WithRetryBusy())
 	}
 	w.producing.Wait()
