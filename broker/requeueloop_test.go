@@ -46,6 +46,9 @@ func TestRequeueLoopIsNamedWhileItRuns(t *testing.T) {
 		"hourly restarts": {30 * time.Minute, client.WithReason(client.ReasonShutdown), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && c.half > time.Minute {
+				t.Skip("long")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				s := newTakeStage(t, endlessRetries, "poison")
 				s.g.raise(command.VersionCurrent)

@@ -32,6 +32,15 @@ packages_of() { printf './%s\n' "$@" | sed 's|/[^/]*$||' | sort -u; }
 # tests_of FILE...: the pattern for their tests.
 tests_of() { echo "^($(sed -nE 's/^func ((Test|Fuzz|Example)[A-Za-z0-9_]*)\(.*/\1/p' "$@" | sort -u | paste -sd '|' -))\$"; }
 
+# long_tests_of FILE...: the pattern for their tests that -short changes. If a helper asks for that flag, all
+# tests of its file count.
+long_tests_of() {
+	echo "^($(awk -F '[ (]' '/^(func|var) / { name = $2 }
+		/^func Test/ { all[FILENAME] = all[FILENAME] name "\n" }
+		/testing.Short\(\)/ { if (name ~ /^(Test|Fuzz)/) print name; else whole[FILENAME] }
+		END { for (file in whole) printf "%s", all[file] }' "$@" | sort -u | paste -sd '|' -))\$"
+}
+
 # Runs the tests of the files with the tag e2e, and not the other tests of their packages.
 e2e() {
 	list=$(files '*_test.go' | grep -v '^jepsen/overload/' | xargs grep -l '^//go:build .*e2e')
@@ -70,7 +79,7 @@ test-race)
 	# because the detector puts them on one thread. Those of server run its code.
 	part race race_tests -short -p $at_once -parallel $at_once $(packages -v | grep -vE '/(cluster|fsm|fsm/modeltest|design)$')
 	list=$(files '*_test.go' | grep -vE "^($harness)/" | xargs grep -lF 'testing.Short()')
-	part long tests -p $((at_once - 1)) -run "$(tests_of $list)" $(packages_of $list)
+	part long tests -p $((at_once - 1)) -run "$(long_tests_of $list)" $(packages_of $list)
 	;;
 test-race-long)
 	require_c

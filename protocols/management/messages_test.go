@@ -137,8 +137,8 @@ func TestTheTagMonitoringShowsAllConnectionsAndNoFurtherQueue(t *testing.T) {
 	c.want(201, "PUT queues/%2F/secret")
 	n.Dial()
 	for tag, count := range map[string]string{"monitoring": "1", "management": "0"} {
-		c.want(201, "PUT users/"+tag+` {"password": "p", "tags": "`+tag+`"}`)
-		monitor := tool{t, c.node, tag, "p"}
+		c.want(201, "PUT users/"+tag+userBody(tag))
+		monitor := tool{t, c.node, tag, "secret"}
 		monitor.get("connections").has(`{"#": ` + count + `}`)
 		c.want(201, "PUT permissions/shop/"+tag+permits("^$", "^$", "^$"))
 		monitor.get("connections").has(`{"#": ` + count + `}`)

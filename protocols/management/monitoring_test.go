@@ -45,9 +45,9 @@ func TestTheTagMonitoringShowsTotalsWithoutForeignNames(t *testing.T) {
 	c.want(201, "PUT permissions/shop/monitor"+permits("^$", "^$", "^$"))
 	check()
 
-	c.want(201, `PUT users/other {"password": "p", "tags": "management"}`)
-	tool{t, c.node, "other", "p"}.get("overview").has(`{"object_totals.queues": 0, "object_totals.exchanges": 0, "queue_totals.messages": 0}`)
-	tool{t, metrics, "other", "p"}.want(403, "GET /metrics")
+	c.want(201, "PUT users/other"+userBody("management"))
+	tool{t, c.node, "other", "secret"}.get("overview").has(`{"object_totals.queues": 0, "object_totals.exchanges": 0, "queue_totals.messages": 0}`)
+	tool{t, metrics, "other", "secret"}.want(403, "GET /metrics")
 }
 
 func TestTelegrafSeesTheTrafficOfExchanges(t *testing.T) {

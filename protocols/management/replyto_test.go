@@ -21,7 +21,7 @@ func startCallers(t *testing.T) (tool, *amqptest.Node) {
 	c.want(201, "PUT vhosts/shop")
 	c.want(201, "PUT queues/shop/calls")
 	for _, user := range []string{"ann", "bob"} {
-		c.want(201, "PUT users/"+user+` {"password": "p", "tags": ""}`)
+		c.want(201, "PUT users/"+user+userBody(""))
 		c.want(201, "PUT permissions/shop/"+user+permits("^$", `^amq\.default$`, "^$"))
 	}
 	return c, n
@@ -46,7 +46,7 @@ func TestDirectReplyToNeedsOnlyAPermissionInTheVhost(t *testing.T) {
 				return d.Respond(ctx, client.Message{Body: []byte("pong")})
 			})
 			require.NoError(t, err)
-			ch := amqptest.Channel(t, n.DialAs("ann", "p", "shop"))
+			ch := amqptest.Channel(t, n.DialAs("ann", "secret", "shop"))
 			replies, err := consumeReplies(ch)
 			require.NoError(t, err)
 			require.NoError(t, ch.Publish("", "calls", false, false, amqp.Publishing{ReplyTo: directReplyTo}))
@@ -63,19 +63,19 @@ func TestDirectReplyToWorksInAShardOfItsOwn(t *testing.T) {
 	require.NoError(t, err)
 	_, err = n.Conn.AssignNames(t.Context(), "replies", "vhost.shop."+directReplyTo+".>")
 	require.NoError(t, err)
-	_, err = consumeReplies(amqptest.Channel(t, n.DialAs("ann", "p", "shop")))
+	_, err = consumeReplies(amqptest.Channel(t, n.DialAs("ann", "secret", "shop")))
 	require.NoError(t, err)
 }
 
 func TestDirectReplyToGivesNoOtherRight(t *testing.T) {
 	c, n := startCallers(t)
-	bob := amqptest.Channel(t, n.DialAs("bob", "p", "shop"))
+	bob := amqptest.Channel(t, n.DialAs("bob", "secret", "shop"))
 	_, err := consumeReplies(bob)
 	require.NoError(t, err)
 	ofBob := c.get("queues/shop").at("0.name").(string)
 	require.Contains(t, ofBob, directReplyTo+".bob.")
 
-	ann := n.DialAs("ann", "p", "shop")
+	ann := n.DialAs("ann", "secret", "shop")
 	for _, queue := range []string{ofBob, "calls", directReplyTo + ".anne.x", directReplyTo + ".ann.x.y", "x." + directReplyTo + ".ann.x"} {
 		_, err = amqptest.Channel(t, ann).Consume(queue, "", true, false, false, false, nil)
 		amqptest.RequireError(t, err, amqp.AccessRefused, "refused for user 'ann'")
@@ -88,7 +88,7 @@ func TestDirectReplyToGivesNoOtherRight(t *testing.T) {
 	amqptest.RequireError(t, err, amqp.AccessRefused, "reserved prefix")
 	_, err = amqptest.Channel(t, ann).QueueDeclare(directReplyTo+".ann.x", true, false, false, false, nil)
 	amqptest.RequireError(t, err, amqp.NotFound, "no queue")
-	_, err = consumeReplies(amqptest.Channel(t, n.DialAs("ann", "p", "/")))
+	_, err = consumeReplies(amqptest.Channel(t, n.DialAs("ann", "secret", "/")))
 	amqptest.RequireError(t, err, amqp.AccessRefused, "refused for user 'ann'")
 
 	// Other protocols could create a lasting queue with such a name.
@@ -102,7 +102,7 @@ func TestDirectReplyToGivesNoOtherRight(t *testing.T) {
 func TestDirectReplyToEndsWithThePermission(t *testing.T) {
 	c, n := startCallers(t)
 	c.want(204, "PUT permissions/shop/ann"+permits("^$", "^$", "^$"))
-	conn := n.DialAs("ann", "p", "shop")
+	conn := n.DialAs("ann", "secret", "shop")
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	_, err := consumeReplies(amqptest.Channel(t, conn))
 	require.NoError(t, err)
@@ -115,11 +115,11 @@ func TestListsHideTheReplyQueuesOfOtherUsers(t *testing.T) {
 	for _, user := range []string{"ann", "bob"} {
 		c.want(204, "PUT users/"+user+` {"tags": "management"}`)
 		c.want(204, "PUT permissions/shop/"+user+permitsAll)
-		_, err := consumeReplies(amqptest.Channel(t, n.DialAs(user, "p", "shop")))
+		_, err := consumeReplies(amqptest.Channel(t, n.DialAs(user, "secret", "shop")))
 		require.NoError(t, err)
 	}
 	for _, route := range []string{"queues", "queues/shop", "queues/shop?page=1&name=reply", "bindings"} {
-		text := tool{t, c.node, "ann", "p"}.get(route).text
+		text := tool{t, c.node, "ann", "secret"}.get(route).text
 		require.Contains(t, text, directReplyTo+".ann.", route)
 		require.NotContains(t, text, directReplyTo+".bob.", route)
 		require.Contains(t, c.get(route).text, directReplyTo+".bob.", "an administrator sees all")

@@ -330,7 +330,11 @@ func TestTheRetryDelayInForceIsShown(t *testing.T) {
 
 func TestUpdatesOfQueues(t *testing.T) {
 	t.Parallel()
-	for _, version := range []int{3, 4, 5, 6, 7, 8, int(machine.VersionCurrent)} {
+	versions := []int{3, int(machine.VersionCurrent)}
+	if !testing.Short() {
+		versions = append(versions, 4, 5, 6, 7, 8)
+	}
+	for _, version := range versions {
 		s := newSurfaces(t, "--machine-version", strconv.Itoa(version))
 		require.NoError(t, s.node.Conn.RequireMachineVersion(t.Context(), version))
 		s.run(fmt.Sprint("version ", version), func(s surfaces) {
