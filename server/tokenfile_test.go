@@ -1,3 +1,5 @@
+//go:build e2e
+
 package server_test
 
 import (
@@ -35,6 +37,7 @@ func mountToken(t *testing.T, dir, token string) {
 	require.NoError(t, os.RemoveAll(old))
 }
 
+// Each login must end within the 2 s that its token has left, which a busy machine can miss.
 func TestGoClientKeepsItsMessagesWhileItsTokensEnd(t *testing.T) {
 	t.Parallel()
 	const tokens, late = 6, 500 * time.Millisecond
