@@ -1,3 +1,4 @@
+// Newer releases of cert-manager and Kubernetes need Go 1.27. Update ../helm together with this module.
 module github.com/ferrymq/ferrymq/scripts/release
 
 go 1.26.8
