@@ -26,14 +26,15 @@ const (
 // badDeploys returns the cells in which workers fail each job that they get.
 func badDeploys() []cell {
 	native, amqp, sqs := protocols[0], protocols[1], protocols[2]
-	row := func(workers, outage func(*deploy), args ...string) overload {
-		return overload{name: "deploy", patience: jobsPatience, args: args, load: func(s *scene) { badDeploy(s, workers, outage) }}
+	row := func(name string, workers, outage func(*deploy), args ...string) overload {
+		return overload{name: name, patience: jobsPatience, args: args, load: func(s *scene) { badDeploy(s, workers, outage) }}
 	}
 	return []cell{
-		// AMQP's rejects have no errors of their own, so from machine version 9 on they all fit.
-		{"follower", row((*deploy).rejectThroughAMQP, (*deploy).stayPaced, "--machine-version", "8"), amqp},
-		{"follower", row((*deploy).failInGo, (*deploy).stayPaced), native},
-		{"follower", row((*deploy).neverDeleteInSQS, (*deploy).outlastVisibility), sqs},
+		// AMQP's rejects have no errors of their own, so from machine version 9 on they all fit, without pacing.
+		{"follower", row("deploy", (*deploy).rejectThroughAMQP, (*deploy).failAll), amqp},
+		{"follower", row("deploy-v8", (*deploy).rejectThroughAMQP, (*deploy).stayPaced, "--machine-version", "8"), amqp},
+		{"follower", row("deploy", (*deploy).failInGo, (*deploy).stayPaced), native},
+		{"follower", row("deploy", (*deploy).neverDeleteInSQS, (*deploy).outlastVisibility), sqs},
 	}
 }
 
@@ -141,15 +142,28 @@ func (d *deploy) awaitPacing() {
 	d.log("paced")
 }
 
+// moveLeader hands the leadership to the node before the leader.
+func (d *deploy) moveLeader() {
+	all := d.cluster.Nodes()
+	d.lead(all[(slices.Index(all, d.cluster.SettledLeader(d.t, d.admin))+2)%len(all)])
+}
+
+// failAll waits until each job is a dead letter, under two leaders.
+func (d *deploy) failAll() {
+	d.await(&d.nTried, jobs/2)
+	d.moveLeader()
+	d.awaitLength(d.letters, jobs)
+}
+
 // stayPaced waits until the pacing has lasted for pacedFor, under two leaders.
 func (d *deploy) stayPaced() {
+	d.awaitPacing()
 	for lasted := time.Duration(0); lasted < pacedFor; time.Sleep(time.Second) {
 		require.Less(d.t, d.nTried.Load(), int64(jobs), "all jobs have failed")
 		if !d.paced() {
 			lasted = 0
 		} else if lasted += time.Second; lasted == pacedFor/2 {
-			all := d.cluster.Nodes()
-			d.lead(all[(slices.Index(all, d.cluster.SettledLeader(d.t, d.admin))+2)%len(all)])
+			d.moveLeader()
 			d.awaitPacing()
 		}
 	}
@@ -157,6 +171,7 @@ func (d *deploy) stayPaced() {
 
 // outlastVisibility kills the leader, and waits until the jobs that it had handed out have failed.
 func (d *deploy) outlastVisibility() {
+	d.awaitPacing()
 	received := d.nTried.Load()
 	d.killLeader()
 	d.log("the killed leader is back")
@@ -171,7 +186,6 @@ func badDeploy(s *scene, startWorkers, outage func(*deploy)) {
 	defer d.log("ended")
 	startWorkers(d)
 	d.log("published")
-	d.awaitPacing()
 	outage(d)
 	d.log("repaired")
 	d.repaired.Store(true)
