@@ -15,7 +15,7 @@ import (
 
 // versionKnown is the newest machine version that this client knows. It is sent in the handshake, and
 // rises with command.VersionCurrent.
-const versionKnown = 9
+const versionKnown = 10
 
 // versionTakes is the first machine version with takes, watches and queue options.
 const versionTakes = 3

@@ -25,7 +25,7 @@ const (
 	// VersionFirst is the version of a new group, until an entry raises it.
 	VersionFirst Version = 1
 	// VersionCurrent is the newest version that this build knows.
-	VersionCurrent Version = 9
+	VersionCurrent Version = 10
 
 	// VersionConnections is the first version in which commands carry the number
 	// of their connection.

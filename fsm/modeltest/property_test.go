@@ -94,7 +94,7 @@ func newHistory(t *rapid.T, c *coverage) *history {
 	m := New(group, b)
 	h := &history{
 		cover: c, model: m, state: bounded(fsm.New(group), b), replica: bounded(fsm.New(group), b), bounds: b,
-		generate: &generator{m: m, newest: choose(t, "newest version", command.VersionFirst, 2, 3, 4, 5, 6, 7, 8, command.VersionCurrent)},
+		generate: &generator{m: m, newest: choose(t, "newest version", command.VersionFirst, 2, 3, 4, 5, 6, 7, 8, 9, command.VersionCurrent)},
 		clock:    command.Clock{WallMillis: 1_000_000},
 	}
 	h.trace()

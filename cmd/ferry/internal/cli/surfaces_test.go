@@ -332,7 +332,7 @@ func TestUpdatesOfQueues(t *testing.T) {
 	t.Parallel()
 	versions := []int{3, int(machine.VersionCurrent)}
 	if !testing.Short() {
-		versions = append(versions, 4, 5, 6, 7, 8)
+		versions = append(versions, 4, 5, 6, 7, 8, 9)
 	}
 	for _, version := range versions {
 		s := newSurfaces(t, "--machine-version", strconv.Itoa(version))
