@@ -70,7 +70,7 @@ static: ## build build/image/ferry, static and without the fault suite, for the 
 	@mkdir -p build/image
 	GOOS=linux go build -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
-release: ## build archives, Debian packages and checksums in build/release; VERSION=0.9.0, PLATFORMS=linux/amd64
+release: ## build archives, Debian packages and checksums in build/release; VERSION=0.10.0, PLATFORMS=linux/amd64
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
 
 clean: ## remove what was built
