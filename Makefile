@@ -5,7 +5,7 @@ VERSION   ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' $(CLI)/version.go)
 COMMIT    := $(shell git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/$(CLI).Version=$(VERSION) -X github.com/ferrymq/ferrymq/$(CLI).Commit=$(COMMIT)
 # The last release of each machine version, from version 1 on.
-RELEASES  := a5fe9ad 80cf660b 3b8d04a4 0ea65b3a 0064380b d99f8c0c 88edaa1e 3226c39e
+RELEASES  := a5fe9ad 80cf660b 3b8d04a4 0ea65b3a 0064380b d99f8c0c 88edaa1e 3226c39e f0fe39af
 RELEASED  := $(lastword $(RELEASES))
 PROGRAMS  := $(RELEASES:%=build/released-%)
 OLD       := $(lastword $(PROGRAMS))

@@ -26,11 +26,6 @@ func Listed() []string {
 	}
 }
 
-// Changes since the last release, in the words of docs/operations/upgrade.md.
-const (
-	closeOfChannel  = "the oldest message of each other consumer"
-	nackAfterCancel = "only the first nack counts as a failure"
-)
-
-// Changed returns the changes that a comparison with the last release avoids. A test finds each in the upgrade notes.
-func Changed() []string { return []string{closeOfChannel, nackAfterCancel} }
+// Changed returns the changes that a comparison with the last release avoids, in the words of
+// docs/operations/upgrade.md. A test finds each there.
+func Changed() []string { return nil }
