@@ -3,7 +3,7 @@ module github.com/ferrymq/ferrymq/adapters/otel
 go 1.26.0
 
 require (
-	github.com/ferrymq/ferrymq v0.0.0-20270102061350-3226c39e54b7
+	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/ferrymq/ferrymq v0.0.0-20270102061350-3226c39e54b7
+	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
 	github.com/stretchr/testify v1.12.1
 )
 
