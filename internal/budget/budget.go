@@ -18,7 +18,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // Budget has the pools of a node and the shares of its replicas. Its methods may be called from any goroutine.
@@ -47,7 +46,6 @@ type Budget struct {
 	heapShort, heapHigh, heapFull atomic.Bool
 	ids, heapLeft                 atomic.Int64 // see Share.IDs
 	rests                         []int64      // see NoteIDs
-	peakSince                     time.Time    // when the heap reached three quarters of its limit; zero: it is below
 }
 
 // Options are the limits of a node.

@@ -2,8 +2,6 @@ package budget
 
 import (
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -46,36 +44,12 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 	require.Equal(t, usual, withoutSlack(only[0]))
 	require.EqualValues(t, 5, only[0].FreeDisk(5))
 	require.EqualValues(t, 8*mib, b.Buffer(8*mib, 1))
-	update(only, Usage{}) // beside a large backlog, a peak must last
 	for _, step := range []struct {
 		live int64
 		full bool
 	}{{599, false}, {600, true}, {550, true}, {549, false}, {599, false}} {
 		require.Equal(t, step.full, b.NoteHeap(step.live, 800), step.live)
 	}
-}
-
-func TestABriefPeakBesideALargeBacklogRaisesNoAlarm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := New(Options{Memory: 800 * mib})
-		only := join(b, false)
-		update(only, Usage{Messages: 300 * mib})
-		for i, step := range []struct {
-			seconds, live int64
-			full          bool
-		}{
-			{0, 699, false}, {29, 699, false}, {1, 599, false}, // a peak
-			{1, 600, false}, {29, 600, false}, {1, 600, true}, {1, 550, true}, {1, 549, false}, // it lasts
-			{1, 700, true}, {1, 600, true}, // it is too high
-		} {
-			time.Sleep(time.Duration(step.seconds) * time.Second)
-			require.Equal(t, step.full, b.NoteHeap(step.live*mib, b.Memory), "step %d", i)
-			if _, room := only[0].Rooms(0, MemoryRoom(400*mib, 300*mib)); step.live >= 600 && !step.full {
-				require.True(t, room.Holds(300*mib, 0, Worker), "the backlog cannot grow")
-				require.False(t, room.Holds(500*120, 0, Producer), "a neighbour with 500 leased jobs is served")
-			}
-		}
-	})
 }
 
 func TestSizesFollowTheReplicas(t *testing.T) {

@@ -88,12 +88,10 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	b := New(Options{Memory: 256 * mib})
 	join(b, false)[0].Update(Usage{Messages: 128 * mib, FreeDisk: plenty})
 	blocked := b.Publishes.Open(nil)
-	lasting := func(live int64) (alarm bool) { // a peak would raise it after peakMax
-		return b.NoteHeap(live+b.Connections.Used(), b.Memory) || !b.peakSince.IsZero()
-	}
+	alarms := func(live int64) bool { return b.NoteHeap(live+b.Connections.Used(), b.Memory) }
 	fill := func() (alarm bool) {
 		for range 20 {
-			alarm = lasting(150 * mib)
+			alarm = alarms(150 * mib)
 			for b.Connections.Open(nil).Take(100 << 10) {
 			}
 		}
@@ -102,7 +100,7 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	blocked.Rest(1)
 	require.False(t, fill())
 	require.Greater(t, b.Connections.Used(), int64(8*mib))
-	require.False(t, lasting((150+30)*mib), "the copies of a large message fit")
+	require.False(t, alarms((150+30)*mib), "the copies of a large message fit")
 
 	b.SetDisplacer(func(string, int) func() bool {
 		blocked.Close()

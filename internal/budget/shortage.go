@@ -141,33 +141,6 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 	return is, timeToFill(unused, memoryFillRate), room
 }
 
-// Snapshots and scans of a large backlog copy parts of it for a while. Stopping all publishers would not free
-// those copies. So if messages take one part in peakPart of the memory, the heap may stay between the two marks of
-// NoteHeap for peakMax. Holds then count on one part in peakLeftPart being left, so only small queues can grow.
-const (
-	peakPart     = 4
-	peakMax      = 30 * time.Second
-	peakLeftPart = 48
-)
-
-// passesPeak reports whether the heap has such a peak.
-func (b *Budget) passesPeak(live, limit int64) bool {
-	if live < limit-limit/4 {
-		b.peakSince = time.Time{}
-		return false
-	}
-	if b.peakSince.IsZero() {
-		b.peakSince = time.Now()
-	}
-	var messages int64
-	for _, s := range b.all() {
-		u := s.usage.Load()
-		messages += u.Messages + u.Histories - u.Ahead
-	}
-	large := b.Memory > 0 && messages >= b.Memory/peakPart
-	return large && live < limit-limit/8 && !b.heapHigh.Load() && time.Since(b.peakSince) < peakMax
-}
-
 // restSamples is the number of calls of NoteIDs that outlast a snapshot.
 const restSamples = 60
 
@@ -193,16 +166,12 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		on.Store(is)
 		return is
 	}
-	wasHigh := b.heapHigh.Load() || !b.peakSince.IsZero()
-	passes := b.passesPeak(live, limit)
+	wasHigh := b.heapHigh.Load()
 	var messages int64
 	for _, s := range b.all() {
 		u := s.usage.Load()
 		fills := u.Messages + limit - limit/4 - live
 		s.ownHeap.Store(max(1, fills+u.Histories-u.Ahead))
-		if passes {
-			fills = u.Messages + b.Memory/peakLeftPart
-		}
 		s.fillsHeap.Store(fills)
 		messages += u.Messages
 	}
@@ -221,9 +190,6 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		b.Connections.setLimit(min(room+room/7, most)) // a pool keeps its last eighth back
 	}
 	hold(&b.heapShort, limit-limit/4-limit/16)
-	if passes {
-		return false
-	}
 	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
 	return full || (high && b.Replicas() <= 1)
 }
