@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/pages"
 	"github.com/ferrymq/ferrymq/fsm/recorded"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
@@ -211,6 +212,8 @@ var testsOfUsers = []namedTest{
 	{"slow queues", leaveQueuesSlowed},
 	{"shared turns", TestFurtherTenantsShareOneTurn},
 	{"deletion in a shared turn", TestOperatorsFindTheMessagesOfATenantThatSharesATurn},
+	{"packed letters", packLetters},
+	{"closing workers", closeDuringJobs},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -448,6 +451,8 @@ func shortenHistories(t *testing.T) {
 	texts := []string{
 		"brief", stackTrace(0), "java.io.IOException: closed\r\n" + frames, "a" + strings.Repeat("ü", 200),
 		"panic: no order\n\ngoroutine 1 [running]:\nmain.f()\n" + frames, "Error: no order\n" + frames + "}\n\nNode.js v22.1.0",
+		"PaymentException: down\nStack trace:\n" + strings.Repeat("#0 /app/Handler.php(77): handle()\n", 11) + "#11 {main}",
+		"OrderException\r\n" + frames + "Caused by: IOException\r\n" + frames,
 	}
 	w := &brokenWorker{driver: newDriver(t), text: func(n int) string { return texts[n%len(texts)] }}
 	w.s.bounds.History = 16 << 10
@@ -495,6 +500,89 @@ func leaveQueuesSlowed(t *testing.T) {
 	for _, queue := range queues {
 		if q := w.queue(queue); q.Ready == 0 || q.Ready == 200 {
 			t.Errorf("%s does not deliver slowly: %+v", queue, q)
+		}
+	}
+}
+
+// packLetters has packed pages of rejected, dropped and expiring messages, both in its middle and at its end. It
+// takes, moves and purges some of them.
+func packLetters(t *testing.T) {
+	const messages = pages.PackFrom + 300
+	w := &brokenWorker{driver: newDriver(t), text: func(n int) string { return fmt.Sprint("error ", n%40) }, shuffle: true}
+	w.create("rejected", 0, api.QueueOptions{})
+	w.create("dropped", 0, api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(1)}})
+	w.create("to", 0, api.QueueOptions{})
+	w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: "expiring", Settings: api.QueueSettings{TTLMs: 1000, ExpiredDead: true}})
+	for range 2 {
+		w.publish("rejected", messages/2)
+		w.nack("rejected", 1)
+		w.settle("rejected", 1, api.ActionReject, 0)
+		w.publish("dropped", messages/2)
+		w.publish("expiring", messages/2)
+	}
+	packed := func(queues ...string) {
+		for _, queue := range queues {
+			if w.stored(queue).returned.Packed() == (pages.Counts{}) {
+				t.Errorf("%s has no packed page", queue)
+			}
+		}
+	}
+	packed("rejected.dlq", "dropped.dlq", "expiring")
+	for range 6 {
+		w.lease += 300
+		for _, queue := range []string{"rejected.dlq", "dropped.dlq"} {
+			c := &command.Amend{OpHeader: w.op(), Queue: queue, Action: api.AmendMove, To: "to"}
+			w.stored(queue).eachReturned(func(sequence uint64, m message) bool {
+				if w.texts++; w.texts%150 == 0 {
+					c.Items = append(c.Items, api.AmendItem{Place: sequence, Index: m.index, Position: m.position})
+				}
+				return true
+			})
+			w.ok(c)
+			items := w.takeFrom(queue, 10, api.ActionAck)
+			w.ok(&command.Settle{OpHeader: w.op(), Items: items})
+		}
+	}
+	w.ok(&command.QueuePurge{OpHeader: w.op(), Queue: "dropped.dlq"})
+	w.settle("to", 1, api.ActionReject, 0)
+	packed("rejected.dlq", "expiring.dlq")
+}
+
+// closeDuringJobs abandons the oldest message of several kinds of queues, until it goes to the back where it can.
+func closeDuringJobs(t *testing.T) {
+	d := newDriver(t)
+	reasons := []api.Reason{api.ReasonAbandoned, api.ReasonLeft}
+	kinds := []api.QueueSettings{
+		{Retry: api.RetryImmediate, FailureLimit: api.FailureLimitUnlimited},
+		{Retry: api.RetryImmediate, FailureLimit: 3},
+		{Retry: api.RetryImmediate, FailureLimit: 3, Exclusive: true},
+		{Retry: api.RetryFixed},
+		{Retry: api.RetryFixed, TTLMs: 1_500_000},
+		{Retry: api.RetryFixed, TTLMs: 10_000_000},
+	}
+	queues := len(kinds) * len(reasons)
+	for i := range queues {
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: fmt.Sprint("q", i), Settings: kinds[i/len(reasons)]})
+		d.publish(fmt.Sprint("q", i), 10)
+	}
+	for range 2*endlessFailures + 2 {
+		d.lease += 100_000
+		for i := range queues {
+			c := &command.Settle{}
+			for _, e := range d.ok(&command.Consume{OpHeader: d.op(), Queue: fmt.Sprint("q", i), Consumer: 1, CreditMessages: 1}).Effects {
+				if e.Token != 0 {
+					c.Items = append(c.Items, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token,
+						Action: api.ActionNack, Reason: reasons[i%len(reasons)]})
+				}
+			}
+			cancel := &command.Cancel{OpHeader: d.op(), Consumer: 1}
+			c.OpHeader = d.op()
+			d.do(cancel, c)
+		}
+	}
+	for i, passed := range []bool{false, false, true, true} {
+		if q := d.s.queueNamed(fmt.Sprint("q", i)); (q.sequences > 10) != passed || q.messageCount() != 10 {
+			t.Errorf("%s has %d messages, and has used %d places", q.name, q.messageCount(), q.sequences)
 		}
 	}
 }

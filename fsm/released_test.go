@@ -28,6 +28,7 @@ var releases = []release{
 	{6, command.KindQueueChange, api.CauseWaiting, nil},
 	{7, command.KindPoliciesDone, api.CauseWaiting, nil},
 	{8, command.KindPace, api.CauseWaiting, nil},
+	{9, command.KindPace, api.CauseWaiting, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During
