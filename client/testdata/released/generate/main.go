@@ -2,7 +2,7 @@
 // that the names have. It includes the enumerations of other packages that those names need. Run it
 // in a checkout of a release:
 //
-//	go run ./client/testdata/released/generate client client/definitions design ferrytest transport/api transport/access
+//	go run ./client/testdata/released/generate client client/definitions design ferrytest transport/api transport/access transport/table
 package main
 
 import (

@@ -77,6 +77,9 @@ func (r *recording) hasVersion7() bool { return hasVersion6(r.commit) && r.commi
 // hasVersion8 reports whether the recording has dispatch quotas, and the other features of machine version 8.
 func (r *recording) hasVersion8() bool { return r.hasVersion7() && r.commit != "88edaa1e" }
 
+// hasVersion9 reports whether the recording has packed dead letters, and the other features of machine version 9.
+func (r *recording) hasVersion9() bool { return r.hasVersion8() && r.commit != "3226c39e" }
+
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
 	env := map[string]string{"FERRY_URL": r.node.url, "FERRY_TIMEOUT": patience}
@@ -174,6 +177,9 @@ func (r *recording) requireContents() {
 		r.requireQuotas()
 		r.requireHistoriesAndTurns()
 		r.requireLateDelete()
+	}
+	if r.hasVersion9() {
+		r.requirePackedLettersAndCloses()
 	}
 }
 
@@ -395,7 +401,11 @@ func (r *recording) requireHistoriesAndTurns() {
 	t := r.t
 	shortened := r.ok("message", "browse", "broken", "-o", "json")
 	require.Contains(t, shortened, `"failures":3`)
-	require.Equal(t, 1, strings.Count(shortened, `"error":"KeyError: 7\n…"`), shortened)
+	start := ""
+	if r.hasVersion9() {
+		start = `OrderError\n…\n`
+	}
+	require.Equal(t, 1, strings.Count(shortened, `"error":"`+start+`KeyError: 7\n…"`), shortened)
 
 	require.Contains(t, r.ok("explain", "vhost.store.abandoned", "-o", "json"), `"`+api.ExplainAbandoned+`"`)
 	r.requireMessages("vhost.store.abandoned", "healthy\n")
@@ -403,6 +413,23 @@ func (r *recording) requireHistoriesAndTurns() {
 	tenants := strings.Fields(r.ok("consume", "vhost.store.crowded", "--count", "10003", "--idle", patience))
 	require.Len(t, tenants, 10003)
 	require.Equal(t, []string{"10001", "1", "10002"}, tenants[10000:])
+}
+
+// requirePackedLettersAndCloses redrives some packed dead letters by their error. It also checks a poison message
+// that has gone to the back, and a message that was left in the second queue of a channel.
+func (r *recording) requirePackedLettersAndCloses() {
+	r.ok("dlq", "redrive", "packed", "--error", "no such customer")
+	for queue, first := range map[string]int{"packed.dlq": 1, "packed": 1501} {
+		var want []string // ferry consume has rejected them in any order
+		for i := range 1500 {
+			want = append(want, fmt.Sprint(first+i))
+		}
+		require.ElementsMatch(r.t, want, strings.Fields(r.ok("consume", queue, "--count", "1500", "--idle", patience)))
+	}
+
+	r.requireMessages("vhost.store.abandoned-often", "healthy\npoison\n")
+	require.Contains(r.t, r.ok("explain", "vhost.store.left", "-o", "json"), `"`+api.ExplainAbandoned+`"`)
+	r.requireMessages("vhost.store.left", "left\n")
 }
 
 // requireLateDelete uses the receipt handle of a message whose visibility timeout the released build has set to 0.
@@ -505,7 +532,7 @@ func (r *recording) post(path string, header http.Header, body string) string {
 // machine version was raised, and for a cluster that is recovered from the directory.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
@@ -557,7 +584,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -577,6 +604,7 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 		"d99f8c0c": ofVersion5,
 		"88edaa1e": ofVersion5,
 		"3226c39e": append([]string{"i=broken,metered,visible"}, ofVersion5...),
+		"f0fe39af": append([]string{"i=broken,metered,visible", "j=packed"}, ofVersion5...),
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")

@@ -15,7 +15,7 @@ import (
 func released(commit, name string) string { return filepath.Join("testdata", "released", commit, name) }
 
 // releasesWithFlags are the releases whose command line is recorded.
-var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e"}
+var releasesWithFlags = []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"}
 
 // hasLargeMessages reports whether a release is 0.4.0 or later. Since then the default of --message-max
 // follows the memory limit.
@@ -80,7 +80,7 @@ func TestReleasedSettingsStay(t *testing.T) {
 
 // The list of issuers for single sign-on, which only a file can have, keeps its keys and values.
 func TestReleasedIssuersStay(t *testing.T) {
-	for _, commit := range []string{"88edaa1e", "3226c39e"} {
+	for _, commit := range []string{"88edaa1e", "3226c39e", "f0fe39af"} {
 		r := ferry(t, nil, "", "server", "--print-config", "--config", released(commit, "issuers.yml"))
 		require.Equal(t, ExitOK, r.code, r.err)
 		require.Empty(t, missingLines(t, commit, "issuers.yml", 20, strings.Split(r.out, "\n")))

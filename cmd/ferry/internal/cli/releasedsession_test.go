@@ -42,6 +42,7 @@ func TestReleasedClientSession(t *testing.T) {
 		{"d99f8c0c", 6, 17}, {"d99f8c0c", machine.VersionCurrent, 17},
 		{"88edaa1e", 7, 17}, {"88edaa1e", machine.VersionCurrent, 17},
 		{"3226c39e", 8, 18}, {"3226c39e", machine.VersionCurrent, 18},
+		{"f0fe39af", 9, 18}, {"f0fe39af", machine.VersionCurrent, 18},
 	} {
 		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
 			o := newOneNode(t)
