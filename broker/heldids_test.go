@@ -17,6 +17,10 @@ import (
 
 var remembering = client.QueueSettings{Dedup: 30 * time.Second, DedupCapacity: 1000}
 
+func heapOf(live int64) func(int64) (int64, int64) {
+	return func(int64) (int64, int64) { return live, 160_000 }
+}
+
 // idsTest runs a test on a node of 160,000 bytes, whose alarm begins at 120,000. heap sets its live data.
 func idsTest(t *testing.T, replicas uint32, test func(t *testing.T, s *takeStage, heap func(live int64))) {
 	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
@@ -29,7 +33,7 @@ func idsTest(t *testing.T, replicas uint32, test func(t *testing.T, s *takeStage
 		s.publishIDs("other", 10)
 		test(t, s, func(live int64) {
 			for range time.Minute / sampleEvery {
-				s.a.monitor.noteHeap(live, 160_000)
+				s.a.monitor.noteHeap(heapOf(live), false)
 			}
 		})
 	}, func(o *Options) { o.BacklogLimit = 80_000 })
@@ -62,7 +66,7 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 			near := use(alarm - 18_000)
 			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
 			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
-			s.a.monitor.noteHeap(alarm-2000, 160_000)
+			s.a.monitor.noteHeap(heapOf(alarm-2000), false)
 			require.NoError(t, send("payments"), "the copies of a snapshot are planned already")
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)
@@ -100,5 +104,18 @@ func TestTheMemoryAlarmNamesTheLargestOwnerOfIDs(t *testing.T) {
 		s.publishIDs("news", 70)
 		require.Regexp(t, "Name:news .* 70 deduplication IDs.*Wait .*Topic:true", duringAlarm())
 		require.NotContains(t, duringAlarm(), "--dedup-ids")
+	})
+}
+
+func TestTheHeapAlarmSeesNewIDsBeforeTheNextRegularCheck(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		require.NoError(t, s.near.CreateTopic(t.Context(), "news", client.TopicSettings{Dedup: time.Hour, DedupCapacity: 1000}))
+		awaitSample()
+		require.Empty(t, s.a.Alarms(0))
+		s.publishIDs("news", 100)
+		time.Sleep(sampleEvery / 10)
+		require.Equal(t, []string{"memory"}, s.a.Alarms(0))
+	}, func(o *Options) {
+		o.Heap = func(counted int64) (int64, int64) { return 750_000 - 100*130 + counted, 1_000_000 }
 	})
 }

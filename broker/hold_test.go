@@ -528,10 +528,10 @@ func TestLeakedQueuesGetNoFirstMessageShortlyBeforeTheHeapAlarm(t *testing.T) {
 			s.declare(fmt.Sprint("reply-", i), client.QueueSettings{}, client.QueueOptions{})
 		}
 		require.NoError(t, s.send(s.far, "reply-0"))
-		require.False(t, s.a.o.Budget.NoteHeap(70<<20, 100<<20))
+		require.False(t, s.a.o.Budget.NoteHeap(budget.Heap{Live: 70 << 20, Limit: 100 << 20}))
 		require.ErrorIs(t, s.send(s.far, "reply-1"), client.ErrMemory)
 		require.NoError(t, s.send(s.far, "reply-0"))
-		s.a.o.Budget.NoteHeap(60<<20, 100<<20)
+		s.a.o.Budget.NoteHeap(budget.Heap{Live: 60 << 20, Limit: 100 << 20})
 		require.NoError(t, s.send(s.far, "reply-1"))
 	})
 }

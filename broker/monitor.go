@@ -101,7 +101,7 @@ func (m *monitor) watchPressure(ctx context.Context) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	for n := 0; ; n++ {
-		m.sampleHeap()
+		m.sampleHeap(false)
 		// The open files are counted less often.
 		if n%int(sampleFilesEvery/sampleEvery) == 0 {
 			m.sampleFiles()
@@ -117,10 +117,7 @@ func (m *monitor) watchPressure(ctx context.Context) {
 			rep.drops.sample(rep.group, m.log, m.now(), false)
 			rep.leases.sample(rep.group)
 		}
-		select {
-		case due := <-tick.C:
-			m.sampleCPUWait(time.Since(due))
-		case <-ctx.Done():
+		if !m.awaitTick(ctx, tick) {
 			for _, rep := range m.replicas.all() {
 				rep.drops.sample(rep.group, m.log, m.now(), true) // true: the last call, so log the remaining drops now
 			}
@@ -129,28 +126,45 @@ func (m *monitor) watchPressure(ctx context.Context) {
 	}
 }
 
-// sampleHeap checks the memory of the whole process. Bodies are only a part of it: queues,
-// sessions and the histories of dead letters also need memory.
-func (m *monitor) sampleHeap() {
-	if m.o.Heap == nil { // the heap is not watched
-		return
-	}
-	m.noteHeap(m.o.Heap())
-}
-
-func (m *monitor) noteHeap(live, limit int64) {
-	var ids uint64
-	if live > limit/4 { // the count visits all queues, and no hold is near in a smaller heap
-		for _, rep := range m.replicas.all() {
-			rep.group.View(func(s fsm.View) {
-				_, memory := s.LargestIDOwner()
-				ids += memory
-			})
+// awaitTick waits for the next regular check, and returns false if ctx ends first. Meanwhile it samples a heap that
+// could reach its alarm sooner.
+func (m *monitor) awaitTick(ctx context.Context, tick *time.Ticker) bool {
+	for {
+		var early <-chan time.Time
+		if wait := m.o.Budget.HeapSteady(); wait < sampleEvery {
+			early = time.After(wait)
+		}
+		select {
+		case <-early:
+			m.sampleHeap(true)
+		case due := <-tick.C:
+			m.sampleCPUWait(time.Since(due))
+			return true
+		case <-ctx.Done():
+			return false
 		}
 	}
-	m.o.Budget.NoteIDs(int64(ids), live, limit)
-	if is := m.o.Budget.NoteHeap(live, limit); m.heapFull.Swap(is) != is {
-		m.log.Warn("memory alarm", "on", is, "live_bytes", live, "limit_bytes", limit)
+}
+
+// sampleHeap checks the memory of the whole process. Bodies are only a part of it: queues,
+// sessions and the histories of dead letters also need memory.
+func (m *monitor) sampleHeap(early bool) {
+	if m.o.Heap != nil { // nil: the heap is not watched
+		m.noteHeap(m.o.Heap, early)
+	}
+}
+
+func (m *monitor) noteHeap(measure func(counted int64) (live, limit int64), early bool) {
+	h := budget.Heap{Early: early}
+	for _, rep := range m.replicas.all() {
+		rep.group.View(func(s fsm.View) {
+			h.Counted += int64(s.MessageMemory() + s.HistoryMemory() + s.IDMemory())
+			h.IDs += int64(s.IDMemory())
+		})
+	}
+	h.Live, h.Limit = measure(h.Counted)
+	if is := m.o.Budget.NoteHeap(h); m.heapFull.Swap(is) != is {
+		m.log.Warn("memory alarm", "on", is, "live_bytes", h.Live, "limit_bytes", h.Limit, "dedup_id_bytes", h.IDs)
 	}
 }
 

@@ -107,10 +107,11 @@ type Options struct {
 	BacklogLimit      int64 // the same for the memory that messages take besides their bodies
 	QueuesLimit       int64 // memory of the queues of all groups, without messages, at which new ones are refused; 0: no limit
 
-	// Heap returns the live heap of the process at the last garbage collection, and its
-	// limit. Messages are refused at three quarters of the limit, even if something else
-	// uses the memory; with several replicas see Budget.NoteHeap. Nil: no limit.
-	Heap func() (live, limit int64)
+	// Heap returns the live heap of the process, and its limit. counted is the memory that the states count for
+	// messages, histories and deduplication IDs; its growth since the last garbage collection is part of the result.
+	// Messages are refused at three quarters of the limit, even if something else uses the memory; see
+	// Budget.NoteHeap. Nil: no limit.
+	Heap func(counted int64) (live, limit int64)
 
 	// Disk returns the free bytes of the file system with the data directory, and the minimum
 	// below which messages are refused. Nil: no minimum.

@@ -84,6 +84,41 @@ func TestIDsAreForgottenInBatches(t *testing.T) {
 	}
 }
 
+func TestTheMemoryOfIDsFollowsQueuesAndTopics(t *testing.T) {
+	d := newDriver(t)
+	d.do(&command.SetVersion{Version: command.VersionCurrent})
+	ids := 0
+	changes := func(by int, c command.Command) {
+		t.Helper()
+		d.do(c)
+		ids += by
+		require.EqualValues(t, ids*idBytes, d.s.IDMemory())
+		require.EqualValues(t, ids*idBytes, copyOf(t, d.s).IDMemory(), "after a restart")
+	}
+	publish := func(to, id string) command.Command {
+		return &command.Publish{OpHeader: d.op(), Queue: to, Count: 1, Records: recordsOfKind(1, 4, record.Message{Subject: "s", DedupID: id})}
+	}
+	for _, name := range []string{"purged", "deleted", "expires"} {
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: name, Settings: api.QueueSettings{DedupMs: api.MinDedupMillis, DedupCapacity: 9}})
+		d.ok(&command.TopicCreate{OpHeader: d.op(), Topic: name + "-topic", Settings: api.TopicSettings{DedupMs: api.MinDedupMillis, DedupCapacity: 9}})
+		for _, to := range []string{name, name + "-topic"} {
+			changes(1, publish(to, "a"))
+			changes(1, publish(to, "b"))
+			changes(0, publish(to, "a"))
+		}
+	}
+	changes(0, &command.QueuePurge{OpHeader: d.op(), Queue: "purged"})
+	changes(-2, &command.QueuePurge{OpHeader: d.op(), Queue: "purged", DedupIDs: true})
+	changes(-2, &command.QueueDelete{OpHeader: d.op(), Queue: "deleted"})
+	changes(-2, &command.TopicDelete{OpHeader: d.op(), Topic: "deleted-topic"})
+	d.lease += api.MinDedupMillis
+	d.rounds(9)
+	require.Zero(t, d.s.IDMemory())
+
+	d.s.dedupIDs++
+	require.ErrorContains(t, d.s.Check(), "0 deduplication IDs, 1 counted")
+}
+
 // A producer that publishes again does so in another trace.
 func TestTraceHeadersAreNoContent(t *testing.T) {
 	d := newDriver(t)

@@ -317,6 +317,7 @@ func (x *restorer) dedupEntry(c *wire.Cursor) error {
 	if y.due <= 0 || !x.ids.add(w, y) {
 		return fmt.Errorf("message id of %d out of order, or without end", ownerID)
 	}
+	x.s.dedupIDs++
 	if w.armedAt == 0 || y.due < w.armedAt { // armedAt is the time of the timer, 0 without one
 		x.s.timers.move(timerDedup, ownerID, &w.armedAt, y.due)
 	}

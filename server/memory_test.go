@@ -24,24 +24,45 @@ func TestHeap(t *testing.T) {
 	const size = 256 << 20
 	h := &heap{limit: size}
 	begin := time.Now()
-	require.Less(t, h.look(begin), int64(size/2))
+	require.Less(t, h.look(begin, 0), int64(size/2))
 	require.EqualValues(t, size/16*13, debug.SetMemoryLimit(-1))
 
 	kept := make([]byte, size)
 	debug.SetMemoryLimit(math.MaxInt64) // the limit would have it collected
 	runtime.GC()
-	live := h.look(begin.Add(time.Second))
+	live := h.look(begin.Add(time.Second), 0)
 	require.GreaterOrEqual(t, live, int64(size))
 	require.EqualValues(t, live+live/4, debug.SetMemoryLimit(-1), "room to collect in")
 	h.most = live + 1<<20
-	require.EqualValues(t, live, h.look(begin.Add(time.Second)))
+	require.EqualValues(t, live, h.look(begin.Add(time.Second), 0))
 	require.EqualValues(t, h.most, debug.SetMemoryLimit(-1), "no more room than there is")
 	runtime.KeepAlive(kept)
 
 	kept = nil
-	require.GreaterOrEqual(t, h.look(begin.Add(time.Second+collectMin-1)), int64(size), "collected again so soon")
-	require.Less(t, h.look(begin.Add(time.Second+collectMax)), int64(size/2))
+	require.GreaterOrEqual(t, h.look(begin.Add(time.Second+collectMin-1), 0), int64(size), "collected again so soon")
+	require.Less(t, h.look(begin.Add(time.Second+collectMax), 0), int64(size/2))
 	require.EqualValues(t, size/16*13, debug.SetMemoryLimit(-1))
+}
+
+func TestHeapCountsWhatHasGrownSinceTheLastCollection(t *testing.T) {
+	t.Cleanup(func() { debug.SetMemoryLimit(math.MaxInt64) })
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+
+	const mib = 1 << 20
+	h, now := &heap{limit: 1024 * mib}, time.Now()
+	runtime.GC()
+	empty := h.look(now, 0)
+	want := func(grown, counted int64, why string) {
+		t.Helper()
+		require.InDelta(t, empty+grown*mib, h.look(now, counted*mib), 4*mib, why)
+	}
+	want(20, 20, "no collection has seen it")
+	want(50, 50, "it adds up")
+	runtime.GC()
+	want(10, 60, "the collection may have come before this growth")
+	want(0, 30, "only a collection shows that memory is free")
+	want(0, 900, "a jump is measured before it raises an alarm")
+	want(10, 910, "growth after that")
 }
 
 func TestRuntimeLeavesRoomForTheProgramAndALargeMessage(t *testing.T) {

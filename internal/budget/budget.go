@@ -43,9 +43,10 @@ type Budget struct {
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
-	heapShort, heapHigh, heapFull atomic.Bool
-	ids, heapLeft                 atomic.Int64 // see Share.IDs
-	rests                         []int64      // see NoteIDs
+	heapShort, heapHigh, heapFull, idsFull atomic.Bool
+	heapSteady                             atomic.Int64 // a time.Duration, see HeapSteady
+	ids, heapLeft                          atomic.Int64 // see Share.IDs
+	rests                                  []int64      // see NoteHeap
 }
 
 // Options are the limits of a node.
@@ -73,6 +74,7 @@ func New(o Options) *Budget {
 	b := &Budget{Options: o}
 	b.shares.Store(new([]*Share))
 	b.heapLeft.Store(plenty)
+	b.heapSteady.Store(int64(steadyMax))
 	memory := cmp.Or(o.Memory, assumedMemory)
 	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
 	b.Publishes.setLimit(max(memory/transitPart, poolMin))

@@ -48,7 +48,7 @@ func TestOnlyReplicaHasEverything(t *testing.T) {
 		live int64
 		full bool
 	}{{599, false}, {600, true}, {550, true}, {549, false}, {599, false}} {
-		require.Equal(t, step.full, b.NoteHeap(step.live, 800), step.live)
+		require.Equal(t, step.full, b.NoteHeap(Heap{Live: step.live, Limit: 800}), step.live)
 	}
 }
 
@@ -134,11 +134,11 @@ func TestHeapStopsLargeShardsFirst(t *testing.T) {
 	b := New(Options{Memory: 800})
 	shares := join(b, false, false)
 	usages := []Usage{{Messages: 150, Bodies: 50, FreeDisk: plenty}, {Messages: 10, FreeDisk: plenty}}
-	require.False(t, b.NoteHeap(600, 800))
+	require.False(t, b.NoteHeap(Heap{Live: 600, Limit: 800}))
 	require.Equal(t, []Shortage{Memory, 0}, update(shares, usages...))
-	require.True(t, b.NoteHeap(700, 800))
+	require.True(t, b.NoteHeap(Heap{Live: 700, Limit: 800}))
 	require.Equal(t, []Shortage{Memory, Memory}, update(shares, usages...))
-	require.False(t, b.NoteHeap(400, 800))
+	require.False(t, b.NoteHeap(Heap{Live: 400, Limit: 800}))
 	require.Equal(t, []Shortage{0, 0}, update(shares, usages...))
 }
 
@@ -185,4 +185,38 @@ func TestAmpleDiskLimitsNothing(t *testing.T) {
 	require.False(t, slack.Tight)
 	require.Greater(t, slack.Bytes, usual.Snapshot+usual.Trailing)
 	require.Greater(t, slack.BodyFile, int64(40*mib))
+}
+
+func TestTheLastAlarmCountsTheCopyOfIDsInAdvance(t *testing.T) {
+	for replicas, alarm := range map[int]int64{1: 700, 2: 725} {
+		b := New(Options{Memory: 800 * mib})
+		s := join(b, make([]bool, replicas)...)[0]
+		full := func(messages, peak int64) bool { // 320 MiB of IDs, whose copy takes 200
+			s.Update(Usage{Messages: messages * mib, FreeDisk: plenty})
+			counted := (320 + messages) * mib
+			return b.NoteHeap(Heap{Live: counted + (50+peak)*mib, Limit: b.Memory, Counted: counted, IDs: 320 * mib})
+		}
+		require.False(t, full(0, 0))
+		require.False(t, full(0, 200), "the copy does not count twice")
+		fits := alarm - 570
+		require.False(t, full(fits-1, 0))
+		require.Equal(t, fits*mib, s.HeapCapacity())
+		_, room := s.Rooms(0, MemoryRoom(400*mib, (fits-1)*mib))
+		require.True(t, room.Holds((fits-1)*mib, 0, Producer), "a backlog is held first")
+		require.True(t, full(fits, 0))
+		require.True(t, full(fits-50, 0))
+		require.False(t, full(fits-51, 0))
+	}
+}
+
+func TestAHeapNearItsAlarmIsSampledSooner(t *testing.T) {
+	b := New(Options{Memory: 1024 * mib})
+	s := join(b, false)[0]
+	b.NoteHeap(Heap{Live: 100 * mib, Limit: b.Memory})
+	require.Greater(t, b.HeapSteady(), updateMax)
+	connections := b.Connections.Limit()
+	b.NoteHeap(Heap{Live: 760 * mib, Limit: b.Memory, Early: true})
+	require.Equal(t, updateMin, b.HeapSteady())
+	require.Equal(t, updateMin, s.Update(Usage{FreeDisk: plenty}), "the counts must be as new as the heap")
+	require.Equal(t, connections, b.Connections.Limit(), "the reserve for connections is not renewed sooner")
 }

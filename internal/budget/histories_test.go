@@ -25,7 +25,7 @@ func TestTheHeapKeepsRoomForDeadLettersToCome(t *testing.T) {
 	s := join(b, false)[0]
 	holds := func(size, ahead int64) bool {
 		s.Update(Usage{Messages: 40 * mib, Histories: ahead * mib, Ahead: ahead * mib, FreeDisk: plenty})
-		b.NoteHeap(160*mib, b.Memory)
+		b.NoteHeap(Heap{Live: 160 * mib, Limit: b.Memory})
 		_, memory := s.Rooms(0, MemoryRoom(128*mib, 40*mib))
 		return memory.Holds(size*mib, 0, Producer)
 	}

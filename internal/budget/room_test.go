@@ -74,7 +74,7 @@ func TestBacklogIsHeldBeforeTheHeapIsFull(t *testing.T) {
 	s := join(b, false)[0]
 	holds := func(messages, live int64, who Publisher) bool {
 		s.Update(Usage{Messages: messages * mib, FreeDisk: plenty})
-		require.False(t, b.NoteHeap(live*mib, b.Memory))
+		require.False(t, b.NoteHeap(Heap{Live: live * mib, Limit: b.Memory}))
 		_, memory := s.Rooms(0, MemoryRoom(128*mib, messages*mib))
 		return memory.Holds(messages*mib, 0, who)
 	}
@@ -88,7 +88,7 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	b := New(Options{Memory: 256 * mib})
 	join(b, false)[0].Update(Usage{Messages: 128 * mib, FreeDisk: plenty})
 	blocked := b.Publishes.Open(nil)
-	alarms := func(live int64) bool { return b.NoteHeap(live+b.Connections.Used(), b.Memory) }
+	alarms := func(live int64) bool { return b.NoteHeap(Heap{Live: live + b.Connections.Used(), Limit: b.Memory}) }
 	fill := func() (alarm bool) {
 		for range 20 {
 			alarm = alarms(150 * mib)
@@ -107,7 +107,7 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 		return func() bool { return true }
 	})
 	require.True(t, b.Admit("", func() bool { return b.Publishes.Resting() == 0 }))
-	b.NoteHeap(150*mib+b.Connections.Used(), b.Memory)
+	b.NoteHeap(Heap{Live: 150*mib + b.Connections.Used(), Limit: b.Memory})
 	require.Zero(t, b.Connections.Admits(100<<10), "the next publisher has not been refused yet")
 	require.True(t, fill(), "other connections may use all memory")
 }

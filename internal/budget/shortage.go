@@ -86,7 +86,7 @@ func (s *Share) Update(u Usage) time.Duration {
 	s.ownRoom.Store(&own)
 	s.backlog.Store(uint32(is))
 	s.steady.Store(int64(steady))
-	wait := min(steady, updateMax)
+	wait := min(steady, updateMax, s.of.HeapSteady())
 	if room > 0 {
 		wait = min(wait, timeToFill(room, diskFillRate))
 	}
@@ -132,7 +132,7 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 		mark -= limit / 8
 	}
 	large := own.Messages+own.Bodies >= mark/replicas
-	if left(mark, func(u *Usage) int64 { return u.Bodies }) <= 0 || b.heapFull.Load() || (b.heapHigh.Load() && large) {
+	if left(mark, func(u *Usage) int64 { return u.Bodies }) <= 0 || b.heapFull.Load() || b.idsFull.Load() || (b.heapHigh.Load() && large) {
 		is |= Memory
 	}
 	if is != 0 || unused <= 0 || b.heapHigh.Load() {
@@ -141,27 +141,44 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration,
 	return is, timeToFill(unused, memoryFillRate), room
 }
 
-// restSamples is the number of calls of NoteIDs that outlast a snapshot.
+// restSamples is the number of regular samples of the heap that outlast a snapshot.
 const restSamples = 60
 
-// NoteIDs records the part of the live heap that deduplication IDs take. The rest counts with its lowest recent
-// size, which is without the copies of a snapshot. Only one goroutine may call it.
-func (b *Budget) NoteIDs(ids, live, limit int64) {
-	b.rests = append(b.rests[max(0, len(b.rests)+1-restSamples):], live-ids)
-	stopsAll := limit - limit/4
-	if b.Replicas() > 1 {
-		stopsAll = limit - limit/8
-	}
-	b.ids.Store(ids)
-	b.heapLeft.Store(max(0, stopsAll-ids-slices.Min(b.rests)))
+// Heap is a sample of the memory of the process, in bytes.
+type Heap struct {
+	Live, Limit int64
+	Counted     int64 // the part of Live that messages, histories and deduplication IDs take
+	IDs         int64 // the part of Counted that the IDs take
+	Early       bool  // it is taken between two regular samples, because of HeapSteady
 }
+
+// IDsCopy returns the memory that deduplication IDs need in addition if some change during a snapshot. They are
+// in random order, so a few changes copy all of them.
+func IDsCopy(ids int64) int64 { return ids / 8 * 5 }
+
+// HeapSteady returns how soon the heap could reach its alarm. It must be sampled again by then.
+func (b *Budget) HeapSteady() time.Duration { return time.Duration(b.heapSteady.Load()) }
 
 // NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
 // publishes: from three quarters of the limit on. With several replicas, only those above an equal share
 // must then, and all from seven eighths on. Each lasts until a sixteenth of the limit is free again, which a
-// held backlog leaves. Only one goroutine may call it.
-func (b *Budget) NoteHeap(live, limit int64) (full bool) {
-	hold := func(on *atomic.Bool, mark int64) bool {
+// held backlog leaves. All must refuse them too if the copy of the IDs would pass seven eighths. Only one goroutine may call it.
+func (b *Budget) NoteHeap(h Heap) (full bool) {
+	live, limit := h.Live, h.Limit
+	// The rest of the heap counts with its lowest recent size, which is without the copies of a snapshot.
+	if !h.Early {
+		b.rests = append(b.rests[max(0, len(b.rests)+1-restSamples):], live-h.Counted)
+	}
+	settled := min(live, h.Counted+slices.Min(b.rests))
+	stopsAll, copyMark := limit-limit/4, limit-limit/8
+	if b.Replicas() > 1 {
+		stopsAll, copyMark = limit-limit/8, limit-limit/8+limit/32
+	}
+	b.ids.Store(h.IDs)
+	b.heapLeft.Store(max(0, stopsAll-settled))
+	withCopy := settled + IDsCopy(h.IDs)
+	left := min(limit-limit/4-live, copyMark-withCopy)
+	hold := func(on *atomic.Bool, live, mark int64) bool {
 		is := live >= mark || (on.Load() && live >= mark-limit/16)
 		on.Store(is)
 		return is
@@ -170,12 +187,12 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 	var messages int64
 	for _, s := range b.all() {
 		u := s.usage.Load()
-		fills := u.Messages + limit - limit/4 - live
+		fills := u.Messages + left
 		s.ownHeap.Store(max(1, fills+u.Histories-u.Ahead))
 		s.fillsHeap.Store(fills)
 		messages += u.Messages
 	}
-	if b.Memory > 0 && !wasHigh {
+	if b.Memory > 0 && !wasHigh && !h.Early {
 		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
 		free, most := limit-limit/4-live, b.Memory/connectionsPart
 		// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier. With
@@ -189,9 +206,15 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		room := b.Connections.Used() + max(0, free) + b.Memory/latePart
 		b.Connections.setLimit(min(room+room/7, most)) // a pool keeps its last eighth back
 	}
-	hold(&b.heapShort, limit-limit/4-limit/16)
-	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
-	return full || (high && b.Replicas() <= 1)
+	hold(&b.heapShort, live, limit-limit/4-limit/16)
+	high, full := hold(&b.heapHigh, live, limit-limit/4), hold(&b.heapFull, live, limit-limit/8)
+	full = hold(&b.idsFull, withCopy, copyMark) || full || (high && b.Replicas() <= 1)
+	steady := timeToFill(left, memoryFillRate)
+	if full {
+		steady = updateShort
+	}
+	b.heapSteady.Store(int64(steady))
+	return full
 }
 
 // stored returns what all backlogs need on the disk.
