@@ -4,7 +4,7 @@
 //
 // It owns the processes with their directories, addresses and logs. It reads the
 // state of a cluster only through package client and the HTTP health page. A
-// Starter decides where a process runs: on loopback, or in a namespace.
+// Starter decides where a process runs: on loopback, in a cgroup or in a namespace.
 //
 // Start reading in cluster.go.
 package nodes
