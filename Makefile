@@ -23,6 +23,7 @@ given      = $(filter command line environment,$(origin $1))
 POWER     := $(if $(call given,ROUNDS),$(ROUNDS),200)
 MUTANTS   ?=
 CELLS     ?=
+PARALLEL  ?= 3
 PLATFORMS ?=
 ORDERS    ?=
 TIMERS    ?=
@@ -35,7 +36,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo shop orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
+.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-overload-random test-overload-kept test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo shop orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -155,8 +156,17 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -tags e2e,long -count=1 ./cmd/ferry -run '^TestAQuotaHoldsWithAKilledLeader$$'
 	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestANodeThatWasKilledForMemoryStartsAgain$$'
 
-test-overload: build ## ten overloads through the protocols, on nodes with 256 MiB (about 30 min; Linux); CELLS=follower/stall/amqp
-	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
+test-overload: build build/released-f0fe39af ## ten overloads through the protocols, on nodes with 256 MiB (about 30 min; Linux); CELLS=follower/stall/amqp
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
+
+OVERLOAD = FERRY_BINARY='$(abspath $(or $(FERRY_BINARY),bin/ferry))' go test -tags e2e,long -count=1 -v -timeout 0 -parallel $(PARALLEL) ./jepsen/overload
+
+test-overload-random: SEEDS = 10
+test-overload-random: $(if $(FERRY_BINARY),,build) ## SEEDS random overloads from SEED on, PARALLEL at a time, on nodes in cgroups (2 min each; root)
+	$(OVERLOAD) -run '^TestRandomOverloads$$' -seed $(SEED) -seeds $(SEEDS)
+
+test-overload-kept: $(if $(FERRY_BINARY),,build) ## the random overloads that have once failed (root); CELLS=name
+	$(OVERLOAD) -run '^TestKeptOverloads$$/$(CELLS)'
 
 test-oslo: ## the calls and fanouts of oslo.messaging through a killed leader and a rolling restart (installed from Debian if missing)
 	scripts/test-oslo.sh

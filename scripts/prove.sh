@@ -9,7 +9,7 @@
 set -u
 cd "$(dirname "$0")/.." || exit 1
 
-parts='faults features backlog storage shards simulation deploy deploy-sqs limit upgrade compatibility programs'
+parts='faults features backlog storage shards simulation deploy deploy-sqs limit overloads upgrade compatibility programs'
 parts="$parts frameworks mutants mutants-core mutants-features fuzz"
 logs=build/prove
 
@@ -43,6 +43,7 @@ run() {
 	deploy) make test-overload CELLS='follower/deploy/(amqp|native)' ;;
 	deploy-sqs) make test-overload CELLS=follower/deploy/sqs ;;
 	limit) make test-overload CELLS=follower/limit ;;
+	overloads) seeded test-overload-random SEEDS=10 ;;
 	upgrade) seeded test-upgrade-rolling ;;
 	compatibility) make test-upgrade-compatibility ;;
 	programs) seeded test-programs SEEDS=200 ;;

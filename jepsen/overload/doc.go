@@ -5,9 +5,14 @@
 // fill the node, and all goes on afterwards without a restart. Two rows have ordinary clients that resemble
 // harmful ones: workers that are busy for 20 s, and publishers that connect for one message during an alarm.
 // In baddeploy_test.go, workers fail a million waiting jobs until the leader paces their queue.
+// One of its cells needs release 0.9.0.
 // In lengthlimit_test.go, a new limit turns most of such a backlog into dead letters.
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
+//
+// The files random_*.go draw an overload from a seed, and run it beside five healthy neighbours on nodes in
+// cgroups, for make test-overload-random. They need root. random_load_test.go draws, and random_test.go judges.
+// make test-overload-kept runs the loads in testdata/kept, which have once failed.
 //
 // lettercost_test.go measures what dead letters cost, for make bench-letters.
 //

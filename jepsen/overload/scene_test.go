@@ -61,6 +61,15 @@ func newScene(t *testing.T, binary string, c cell) *scene {
 	if c.via == "follower" {
 		o.Nodes = 3
 	}
+	if c.overload.release > 0 {
+		old := nodestest.Release(t, c.overload.release)
+		o.Start = func(name, binary string, args []string, log string) (*nodes.Process, error) {
+			if name == "n1" {
+				binary = old
+			}
+			return nodes.StartProcess(name, binary, args, log)
+		}
+	}
 	s := startScene(t, o, max(patience, c.overload.patience))
 	s.protocol = c.protocol
 	s.awaitVersion(3)
@@ -128,8 +137,10 @@ func (s *scene) each(n int, run func(i int) error) {
 }
 
 // connect returns a connection that lasts until dismissClients.
-func (s *scene) connect(d dialer) (link, error) {
-	l, err := s.protocol.connect(s.ctx, s.at, d)
+func (s *scene) connect(d dialer) (link, error) { return s.connectThrough(s.protocol, d) }
+
+func (s *scene) connectThrough(p protocol, d dialer) (link, error) {
+	l, err := p.connect(s.ctx, s.at, d)
 	if err == nil {
 		s.clients.Add(1)
 		context.AfterFunc(s.ctx, func() {
@@ -218,18 +229,26 @@ func repeat(pause time.Duration, step func()) (stop func()) {
 	}
 }
 
-// watchMemory measures the nodes until check is called. Mapped files, such as the program, do not count:
+// anonMiB returns the memory of a node, or 0 if it has ended. Mapped files, such as the program, do not count:
 // the kernel can drop their pages.
+func anonMiB(n *nodes.Node) int {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Pid()))
+	return int(numberAfter(string(status), "RssAnon:")) >> 10
+}
+
+// numberAfter returns the number that follows a label in a text, or 0.
+func numberAfter(text, label string) (n float64) {
+	_, rest, _ := strings.Cut(text, label)
+	_, _ = fmt.Sscan(rest, &n)
+	return n
+}
+
+// watchMemory measures the nodes until check is called.
 func watchMemory(t *testing.T, limitMiB int, all ...*nodes.Node) (check func()) {
 	peaks := make([]int, len(all))
 	stop := repeat(10*time.Millisecond, func() {
 		for i, n := range all {
-			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Pid())) // check finds a node that has ended
-			_, rest, _ := strings.Cut(string(status), "RssAnon:")
-			var kib int
-			if _, err := fmt.Sscan(rest, &kib); err == nil {
-				peaks[i] = max(peaks[i], kib>>10)
-			}
+			peaks[i] = max(peaks[i], anonMiB(n))
 		}
 	})
 	return func() {

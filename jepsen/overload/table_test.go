@@ -25,6 +25,7 @@ type overload struct {
 
 	patience time.Duration // for its load; 0: the usual one
 	args     []string      // further flags of its nodes
+	release  int           // the machine version of a release that its first node runs; 0: none
 }
 
 var overloads = []overload{
