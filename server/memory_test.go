@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/internal/sys/memory"
 	"github.com/ferrymq/ferrymq/server/config"
 )
 
@@ -69,6 +70,15 @@ func TestRuntimeLeavesRoomForTheProgramAndALargeMessage(t *testing.T) {
 	for _, limit := range []int64{256 << 20, 512 << 20, 8 << 30} {
 		require.LessOrEqual(t, runtimeLimit(limit)+(32+16)<<20, limit)
 		require.Greater(t, runtimeLimit(limit), limit/4*3, "the memory alarm comes first")
+	}
+}
+
+func TestALimitThatLeavesLessThanATenthGetsAWarning(t *testing.T) {
+	for _, available := range []config.Bytes{64 << 20, 1 << 30, 4_000_000_000} {
+		for percent, warns := range map[int]bool{25: false, memory.DefaultPercent: false, 90: false, 91: true, 100: true, 200: true} {
+			limit := available / 100 * config.Bytes(percent)
+			require.Equal(t, warns, marginWarning(limit, available) != "", "%d%% of %s", percent, available)
+		}
 	}
 }
 
