@@ -18,7 +18,18 @@ import (
 var waitForIDs = api.Remedy{Text: "Wait until IDs expire, or raise --memory-limit on all nodes. " +
 	"A plain purge keeps the IDs, and a shorter window applies only to new ones."}
 
+// purgedPart is the least part of a shard's IDs for which a purge is offered. A smaller one would cost messages, and
+// hardly free any memory.
+const purgedPart = 4
+
+func hasManyOfTheIDs(s fsm.View, queue *api.QueueInfo) bool {
+	return queue.DedupIDs*fsm.IDBytes >= s.IDMemory()/purgedPart
+}
+
 func (r *heldReport) idRemedies() []api.Remedy {
+	if !r.manyIDs {
+		return []api.Remedy{waitForIDs}
+	}
 	return []api.Remedy{waitForIDs,
 		r.offer("Or give up its IDs and its messages.", remedy.Ferry("queue purge", r.queue.Name).Flag("--dedup-ids"), "")}
 }
@@ -44,7 +55,10 @@ func withIDOwner(held []api.HeldQueue, sh *shard) []api.HeldQueue {
 	if !owner.Topic {
 		var r heldReport
 		var exists bool
-		sh.group.View(func(s fsm.View) { r.queue, exists = s.Queue(owner.Name) })
+		sh.group.View(func(s fsm.View) {
+			r.queue, exists = s.Queue(owner.Name)
+			r.manyIDs = hasManyOfTheIDs(s, &r.queue)
+		})
 		if !exists {
 			return held
 		}

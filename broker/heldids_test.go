@@ -107,6 +107,30 @@ func TestTheMemoryAlarmNamesTheLargestOwnerOfIDs(t *testing.T) {
 	})
 }
 
+func TestAPurgeOfIDsIsOfferedOnlyForALargeShare(t *testing.T) {
+	idsTest(t, 1, func(t *testing.T, s *takeStage, heap func(int64)) {
+		for i := range 5 {
+			s.declare(fmt.Sprint("q", i), remembering, client.QueueOptions{})
+			s.publishIDs(fmt.Sprint("q", i), 100+i)
+			_, err := s.near.PurgeQueue(t.Context(), fmt.Sprint("q", i))
+			require.NoError(t, err)
+		}
+		heap(130_000)
+		alarm := fmt.Sprint(s.a.HeldQueues(0))
+		heap(0)
+		heap(85_000) // the copy of all IDs would raise the alarm, but not that of one queue's
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := s.far.Publish(ctx, "q4", client.Message{DedupID: "new"})
+		require.ErrorContains(t, err, "queue q4 is held, because its deduplication IDs")
+		require.Empty(t, s.a.Alarms(0))
+		for _, text := range []string{alarm, fmt.Sprint(s.a.HeldQueues(0)), s.reasons("q4")[api.ExplainHeld]} {
+			require.Regexp(t, "(?s)104 deduplication IDs.*Wait .*--memory-limit", text)
+			require.NotContains(t, text, "--dedup-ids")
+		}
+	})
+}
+
 func TestTheHeapAlarmSeesNewIDsBeforeTheNextRegularCheck(t *testing.T) {
 	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
 		require.NoError(t, s.near.CreateTopic(t.Context(), "news", client.TopicSettings{Dedup: time.Hour, DedupCapacity: 1000}))

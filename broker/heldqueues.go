@@ -191,6 +191,7 @@ type heldReport struct {
 	dispatch.HeldQueue
 	letterReport
 	version       command.Version
+	manyIDs       bool   // see purgedPart
 	mostlyLetters bool   // its dead letters take more room than its messages
 	pacedMillis   uint32 // see fsm.Failures
 }
@@ -199,6 +200,7 @@ func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport 
 	r := &heldReport{HeldQueue: h}
 	sh.group.View(func(s fsm.View) {
 		r.letterReport, r.version = readLetters(s, sh, h.Name), s.Version()
+		r.manyIDs = hasManyOfTheIDs(s, &r.queue)
 		r.mostlyLetters = s.Backlog(h.ID).MostlyDead(h.Cause)
 		r.pacedMillis = s.Failures(h.ID).PacedMillis
 	})

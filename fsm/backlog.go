@@ -127,7 +127,7 @@ func (q *queue) growingIDs() uint64 {
 	if q.settings.DedupMs == 0 {
 		return 0
 	}
-	return uint64(q.window.len()) * idBytes
+	return uint64(q.window.len()) * IDBytes
 }
 
 func (s *view) Backlog(queueID uint64) Backlog {

@@ -92,8 +92,8 @@ func TestTheMemoryOfIDsFollowsQueuesAndTopics(t *testing.T) {
 		t.Helper()
 		d.do(c)
 		ids += by
-		require.EqualValues(t, ids*idBytes, d.s.IDMemory())
-		require.EqualValues(t, ids*idBytes, copyOf(t, d.s).IDMemory(), "after a restart")
+		require.EqualValues(t, ids*IDBytes, d.s.IDMemory())
+		require.EqualValues(t, ids*IDBytes, copyOf(t, d.s).IDMemory(), "after a restart")
 	}
 	publish := func(to, id string) command.Command {
 		return &command.Publish{OpHeader: d.op(), Queue: to, Count: 1, Records: recordsOfKind(1, 4, record.Message{Subject: "s", DedupID: id})}
@@ -170,7 +170,7 @@ func TestMemoryOfADeduplicationID(t *testing.T) {
 	restored := copyOf(t, d.s)
 	each, eachRestored := (between-before)/ids, (heap()-between)/ids
 	t.Logf("an ID takes %d bytes, and %d after a restore", each, eachRestored)
-	require.InEpsilon(t, idBytes, each, 0.15) // the nodes of the tree fill and split in waves
-	require.InEpsilon(t, idBytes, eachRestored, 0.1)
+	require.InEpsilon(t, IDBytes, each, 0.15) // the nodes of the tree fill and split in waves
+	require.InEpsilon(t, IDBytes, eachRestored, 0.1)
 	require.Equal(t, d.s.Hash(), restored.Hash())
 }
