@@ -272,7 +272,7 @@ func TestLeaderSoonHearsThatASmallNodeIsShortOfMemory(t *testing.T) {
 func TestTheLeaderKnowsTheFullestHeapOfItsFollowers(t *testing.T) {
 	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
 		for i, h := range m.others(l) {
-			h.Group(0).opts.Budget.NoteHeap(budget.Heap{Live: int64(20+10*i)<<20, Limit: 64<<20}) // the alarm begins at 48 MiB
+			h.Group(0).opts.Budget.NoteHeap(budget.Heap{Live: int64(20+10*i) << 20, Limit: 64 << 20}) // the alarm begins at 48 MiB
 		}
 		time.Sleep(2 * diskPollMax)
 		require.InDelta(t, 18<<20, l.Group(0).space.verdict.Load().leastHeap, 1<<10)

@@ -6,15 +6,16 @@
 //
 // Buffers and logs are divided in advance (sizes.go). Backlogs are not: one shard may use all that the
 // others leave. Only when the node is nearly full, the shards above an equal share are short of room, and
-// their leaders refuse publishes (shortage.go). The other shards go on until the node's own limits are
+// their leaders refuse publishes (decision.go). The other shards go on until the node's own limits are
 // reached. A replica that is alone on its node has everything, and never gets a shortage for its backlog.
 // Before a shortage or an alarm, a leader stops only the publishers of large queues (room.go).
 //
-// The package measures nothing. Start reading at Budget, then Pool and Share.
+// The package measures nothing. Start reading at Budget, then Pool, Share and decide.
 package budget
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,15 +39,11 @@ type Budget struct {
 	LargeReads Pool // that the node reads for itself or for another node; no slow client holds them
 
 	displacer atomic.Pointer[Displacer]
-	displaced atomic.Bool // since the last NoteHeap; it may have hit the only connection whose publish rested
+	displaced atomic.Bool // since the last NoteHeap
 
-	mu     sync.Mutex               // held by writers of shares
-	shares atomic.Pointer[[]*Share] // replaced, never changed
-
-	heapShort, heapHigh, heapFull, idsFull atomic.Bool
-	heapSteady                             atomic.Int64 // a time.Duration, see HeapSteady
-	ids, heapLeft                          atomic.Int64 // see Share.IDs
-	rests                                  []int64      // see NoteHeap
+	mu       sync.Mutex               // held by writers of shares, of the decision, and of a share's usage and sizes
+	shares   atomic.Pointer[[]*Share] // replaced, never changed
+	decision atomic.Pointer[decision]
 }
 
 // Options are the limits of a node.
@@ -73,8 +70,6 @@ const (
 func New(o Options) *Budget {
 	b := &Budget{Options: o}
 	b.shares.Store(new([]*Share))
-	b.heapLeft.Store(plenty)
-	b.heapSteady.Store(int64(steadyMax))
 	memory := cmp.Or(o.Memory, assumedMemory)
 	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
 	b.Publishes.setLimit(max(memory/transitPart, poolMin))
@@ -86,6 +81,7 @@ func New(o Options) *Budget {
 	b.Compression.setLimit(max(memory/briefPart, 2*poolMin))
 	b.LargeReads.setLimit(max(memory/lettersPart, poolMin))
 	b.Letters.setLimit(max(memory/lettersPart, poolMin))
+	b.decision.Store(&decision{heapState{idsLeft: plenty, steady: steadyMax}, connectionsState{limit: b.Connections.Limit()}, map[*Share]*replicaState{}})
 	return b
 }
 
@@ -142,17 +138,14 @@ type Share struct {
 	sizes atomic.Pointer[Sizes]
 	usage atomic.Pointer[Usage]
 
-	backlog atomic.Uint32 // a Shortage, as of the last Update
-	others  atomic.Uint32 // the Shortage of other nodes, while this one leads
 	logFull atomic.Bool
-	steady  atomic.Int64 // a time.Duration, see Steady
+	written atomic.Int64 // see Mark
 
-	written             atomic.Int64 // see Mark
-	fillsHeap           atomic.Int64 // the memory of its messages at which the heap's alarm would begin
-	ownHeap, othersHeap atomic.Int64 // see HeapCapacity
-	ownRoom, othersRoom atomic.Pointer[measured]
-
-	lowNodes atomic.Pointer[[]string] // see LowNodes
+	// What the other nodes have reported, while this one leads.
+	others     atomic.Uint32 // a Shortage
+	othersHeap atomic.Int64  // see HeapCapacity
+	othersRoom atomic.Pointer[measured]
+	lowNodes   atomic.Pointer[[]string] // see LowNodes
 }
 
 // NewShare returns the share of a replica, which would have the given sizes if it were alone. The other
@@ -160,11 +153,8 @@ type Share struct {
 func (b *Budget) NewShare(group uint32, inMemory bool, alone Sizes) *Share {
 	s := &Share{of: b, group: group, inMemory: inMemory, alone: alone}
 	s.usage.Store(&Usage{FreeDisk: plenty})
-	s.fillsHeap.Store(plenty)
-	s.ownRoom.Store(&unmeasured)
 	s.othersRoom.Store(&unmeasured)
 	s.SetLowNodes(nil)
-	s.steady.Store(int64(updateShort))
 	s.resize()
 	return s
 }
@@ -176,7 +166,13 @@ func (s *Share) Join() {
 
 // Leave gives the share back.
 func (s *Share) Leave() {
-	s.of.change(func(all []*Share) []*Share { return slices.DeleteFunc(all, func(x *Share) bool { return x == s }) })
+	s.of.change(func(all []*Share) []*Share {
+		d := *s.of.decision.Load()
+		d.replicas = maps.Clone(d.replicas)
+		delete(d.replicas, s)
+		s.of.decision.Store(&d)
+		return slices.DeleteFunc(all, func(x *Share) bool { return x == s })
+	})
 }
 
 // Alone reports whether the node has no other replica.
@@ -184,6 +180,3 @@ func (s *Share) Alone() bool { return s.of.Replicas() <= 1 }
 
 // Usage returns the argument of the last Update.
 func (s *Share) Usage() Usage { return *s.usage.Load() }
-
-// HeapHigh reports whether the live heap is near its limit. See NoteHeap.
-func (b *Budget) HeapHigh() bool { return b.heapHigh.Load() }

@@ -21,7 +21,7 @@ func (r Room) LessHistories(bytes int64) Room {
 
 // HeapCapacity returns the memory of the replica's messages and histories at which the heap's alarm would begin,
 // or 0 if the heap is not measured. Unlike the free heap, it hardly changes while messages fail.
-func (s *Share) HeapCapacity() int64 { return s.ownHeap.Load() }
+func (s *Share) HeapCapacity() int64 { return s.decided().heapCapacity }
 
 // SetOthersHeap records the least HeapCapacity of the other replicas, or 0.
 func (s *Share) SetOthersHeap(capacity int64) { s.othersHeap.Store(capacity) }
@@ -33,7 +33,7 @@ func (s *Share) ForFailures(r Room) (Room, int64) {
 	if s == nil || !s.of.weighsOnHeap(s.Usage().Messages) {
 		return r, plenty
 	}
-	left := min(cmp.Or(s.ownHeap.Load(), plenty), cmp.Or(s.othersHeap.Load(), plenty)) - r.Used
+	left := min(cmp.Or(s.decided().heapCapacity, plenty), cmp.Or(s.othersHeap.Load(), plenty)) - r.Used
 	now := left + s.Usage().Ahead
 	r.Free = min(r.Free, s.of.usableHeap(now))
 	return r.LessHistories(max(0, r.Free-s.of.usableHeap(left))), now

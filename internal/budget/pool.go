@@ -12,6 +12,7 @@ import (
 const (
 	// SmallBytes is the most that an account may hold to get the last eighth of a pool.
 	SmallBytes = 64 << 10
+	smallPart  = 8
 	// StallTime is how long an account may wait for its client before it counts as stalled.
 	StallTime = time.Second
 	// evictEvery is how often a pool without room looks for stalled accounts.
@@ -64,8 +65,11 @@ func (p *Pool) LimitFor(bytes int) int64 {
 	if bytes <= SmallBytes {
 		return p.Limit()
 	}
-	return p.Limit() - p.Limit()/8
+	return p.Limit() - p.Limit()/smallPart
 }
+
+// limitFor returns the limit of a pool that gives so many bytes before its part for small accounts.
+func limitFor(bytes int64) int64 { return bytes + bytes/(smallPart-1) }
 
 // Admits returns how many new accounts could each take so many bytes now.
 func (p *Pool) Admits(bytes int) int {
@@ -263,7 +267,7 @@ func (a *Account) take(bytes int64, waits bool) bool {
 	case moving > SmallBytes:
 		return false
 	case a.held+bytes <= SmallBytes && after <= limit:
-	case after <= limit-limit/8 && !p.queued:
+	case after <= limit-limit/smallPart && !p.queued:
 	case a.pinned > 0 && (p.finishing == a || (p.finishing == nil && p.Used() <= limit+p.excess)):
 		p.finishing = a
 	default:

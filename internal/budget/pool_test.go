@@ -144,11 +144,11 @@ func TestOnePinnedAccountAtATimeExceedsThePool(t *testing.T) {
 func TestAFullNodeHasAReserveForLateConnections(t *testing.T) {
 	const limit, each = 256 << 20, 128 << 10
 	b := New(Options{Memory: limit})
-	b.NoteHeap(Heap{Live: limit/2, Limit: limit})
+	b.NoteHeap(Heap{Live: limit / 2, Limit: limit})
 	require.InDelta(t, (limit/4+limit/latePart)/each, len(takeAll(&b.Connections, each)), 1)
 
-	require.True(t, b.NoteHeap(Heap{Live: limit-limit/8, Limit: limit}))
+	require.True(t, b.NoteHeap(Heap{Live: limit - limit/8, Limit: limit}))
 	require.InDelta(t, limit/latePart/each, len(takeAll(&b.Connections, each)), 1)
-	b.NoteHeap(Heap{Live: limit-limit/8, Limit: limit})
+	b.NoteHeap(Heap{Live: limit - limit/8, Limit: limit})
 	require.Empty(t, takeAll(&b.Connections, each))
 }

@@ -127,7 +127,7 @@ func (s *Share) LowOnDisk(free, majority int64) bool {
 	}
 	room := DiskRoom(free, s.usage.Load().Stored)
 	if !s.Alone() {
-		room.Free -= s.headroom(free) / 8 // as in Update
+		room.Free -= headroom(free, s.of.stored()) / diskEasingPart // as in replicaAfter
 	}
 	return room.Free < 2*room.heldAt() && majority > free+free/2+room.Reserve/2
 }
@@ -145,7 +145,7 @@ func (s *Share) LowNodes() []string {
 
 // SharedMemory returns the replica's room in the memory of a node with other replicas, or nil if it has no bound there.
 func (s *Share) SharedMemory() *Room {
-	if r := s.ownRoom.Load().memory; r.Free < plenty {
+	if r := s.decided().room.memory; r.Free < plenty {
 		return &r
 	}
 	return nil
@@ -157,7 +157,7 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 	if s == nil {
 		return Room{Free: plenty}, alone
 	}
-	own := s.ownRoom.Load()
+	own := &s.decided().room
 	free, memory, now := int64(plenty), alone, s.Mark()+pending
 	for _, m := range [...]*measured{own, s.othersRoom.Load()} {
 		free = min(free, m.disk-diskCopies*(now-m.mark))
@@ -181,7 +181,7 @@ func (s *Share) heapRoom(messages, ahead int64) int64 {
 	if !s.of.weighsOnHeap(messages) {
 		return plenty
 	}
-	return s.of.usableHeap(s.fillsHeap.Load() - messages - ahead)
+	return s.of.usableHeap(s.decided().fillsHeap - messages - ahead)
 }
 
 // usableHeap returns the room in a heap with so much left before its alarm. The heap varies, so its last part
@@ -197,12 +197,12 @@ func (s *Share) BeforeAlarm(limit, used int64) int64 {
 	if s == nil {
 		return begins - used
 	}
-	own, others := s.ownRoom.Load().memory, s.othersRoom.Load().memory
-	return min(begins, s.fillsHeap.Load(), own.Free+own.Used, others.Free+others.Used) - used
+	own, others := s.decided().room.memory, s.othersRoom.Load().memory
+	return min(begins, s.decided().fillsHeap, own.Free+own.Used, others.Free+others.Used) - used
 }
 
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
-func (s *Share) HeapShort() bool { return s != nil && s.of.heapShort.Load() }
+func (s *Share) HeapShort() bool { return s != nil && s.of.decision.Load().heap.short }
 
 // IDs returns the memory of the node's deduplication IDs, and how far the heap without its peaks is from the alarm
 // that stops all shards. s may be nil.
@@ -210,8 +210,6 @@ func (s *Share) IDs() (memory, left int64) {
 	if s == nil {
 		return 0, plenty
 	}
-	return s.of.ids.Load(), s.of.heapLeft.Load()
+	heap := &s.of.decision.Load().heap
+	return heap.ids, heap.idsLeft
 }
-
-// weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
-func (b *Budget) weighsOnHeap(messages int64) bool { return b.Memory > 0 && messages >= b.Memory/16 }

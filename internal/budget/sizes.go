@@ -97,7 +97,7 @@ func (s *Share) resize() {
 func (s *Share) slack() Slack {
 	free, replicas := s.usage.Load().FreeDisk, int64(max(1, s.of.Replicas()))
 	if replicas > 1 && !s.of.FillDisk {
-		free = max(0, free-s.headroom(free))
+		free = max(0, free-headroom(free, s.of.stored()))
 	}
 	room := DiskRoom(free, s.of.stored())
 	heldAt := room.heldAt()

@@ -1,0 +1,302 @@
+package budget
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// This file decides on the alarms, the room and the limit of connections. Its functions read only their arguments,
+// and change none. docs/internals/memory.md has the table of the marks.
+
+// heapMarks are the thresholds for the live heap of the process.
+type heapMarks struct {
+	short    int64 // leaked queues get no first message
+	high     int64 // the shards above an equal share refuse publishes, and connections get no more memory
+	full     int64 // all shards refuse publishes
+	stopsAll int64 // the first mark at which all shards do: high for a single one, and otherwise full
+	withCopy int64 // all refuse them too, if the heap would reach this with a copy of the deduplication IDs
+	easing   int64 // each state lasts until the heap is so far below its mark, which a held backlog leaves
+	copies   int64 // blocked publishers leave this free below high, for the large messages that others publish
+}
+
+func heapMarksOf(limit int64, replicas int) heapMarks {
+	high, full := limit-limit/4, limit-limit/8
+	m := heapMarks{short: high - limit/16, high: high, full: full, stopsAll: high, withCopy: full, easing: limit / 16, copies: limit / 8}
+	if replicas > 1 {
+		m.stopsAll, m.withCopy = full, full+limit/32 // a queue is held when its copy would reach stopsAll
+	}
+	return m
+}
+
+// messageMarks are the thresholds for the messages of all shards on a node with several.
+type messageMarks struct {
+	backlogBegins, backlogEnds int64 // for their memory beside the bodies
+	bodiesBegin, bodiesEnd     int64 // for the bodies in memory
+	reserve                    int64 // see Room
+}
+
+func messageMarksOf(limit int64) messageMarks {
+	begins, ends := BacklogAlarm(limit)
+	return messageMarks{backlogBegins: begins, backlogEnds: ends, bodiesBegin: limit, bodiesEnd: limit - limit/8, reserve: limit / reservePart}
+}
+
+const (
+	// Shards below an equal share may pass a message mark by one part in smallShardsPart.
+	smallShardsPart = 4
+
+	// Shards above an equal share leave one part in headroomPart of the disk to the others, up to headroomMax.
+	// Their shortage lasts until one part in diskEasingPart of that is free in addition.
+	headroomPart   = 8
+	headroomMax    = 1 << 30
+	diskEasingPart = 8
+
+	// From one part in weighsPart of the memory limit on, messages are held for a full heap.
+	weighsPart = 16
+
+	// restSamples is the number of regular samples of the heap that outlast a snapshot.
+	restSamples = 60
+
+	// A replica is measured every updateMax, and more often if publishes could use up its room meanwhile.
+	updateMin   = 20 * time.Millisecond
+	updateShort = 100 * time.Millisecond // while the node is short of memory
+	updateMax   = 500 * time.Millisecond
+	steadyMax   = time.Minute
+
+	// Bytes a second. Bodies leave the memory as they come, so it fills more slowly.
+	diskFillRate   = 2 << 30
+	memoryFillRate = 512 << 20
+)
+
+// measurements are the input of a decision. Either heap or updated is new.
+type measurements struct {
+	Options
+	joined []replicaUsage
+
+	heap        *Heap
+	connections int64 // the memory that they use
+	resting     bool  // a blocked publish waits
+	displaced   bool  // a blocked publisher was closed since the last sample of the heap
+
+	updated *replicaUsage
+	mark    int64 // of the updated replica, see Share.Mark
+}
+
+type replicaUsage struct {
+	share *Share // only a key
+	Usage
+}
+
+// decision is what follows from the measurements so far. It never changes once it is published.
+type decision struct {
+	heap        heapState
+	connections connectionsState
+	replicas    map[*Share]*replicaState
+}
+
+type heapState struct {
+	short, high, full, withCopy bool // see heapMarks
+	stopsAll                    bool
+
+	left    int64 // before the first alarm
+	ids     int64 // see Share.IDs
+	idsLeft int64
+	steady  time.Duration // see Budget.HeapSteady
+	rests   []int64       // the recent sizes of the heap without its counted part
+}
+
+type connectionsState struct {
+	limit     int64
+	displaced bool // since the limit was set; that may have hit the only connection whose publish rested
+}
+
+type replicaState struct {
+	// As of its last Update.
+	shortage Shortage
+	room     measured
+	steady   time.Duration // see Share.Steady
+	wait     time.Duration // until the next Update
+
+	// As of the last sample of the heap.
+	fillsHeap    int64 // the memory of its messages at which the heap's alarm would begin
+	heapCapacity int64 // see Share.HeapCapacity
+}
+
+var undecided = replicaState{room: unmeasured, steady: updateShort, fillsHeap: plenty}
+
+// of returns the state of a replica.
+func (d *decision) of(s *Share) *replicaState {
+	if r := d.replicas[s]; r != nil {
+		return r
+	}
+	return &undecided
+}
+
+// decide returns the decision that follows from the last one and new measurements. Each part is renewed only by its
+// own measurement: newer counts beside an older heap would show room that is not there.
+func decide(last *decision, m measurements) *decision {
+	next := &decision{last.heap, last.connections, maps.Clone(last.replicas)}
+	if m.updated != nil {
+		next.replicas[m.updated.share] = m.replicaAfter(*last.of(m.updated.share), last.heap)
+	}
+	if m.heap != nil {
+		marks := heapMarksOf(m.heap.Limit, len(m.joined))
+		next.heap = m.heapAfter(last.heap, marks)
+		next.connections = m.connectionsAfter(last.connections, last.heap.high, marks)
+		for _, x := range m.joined {
+			r := *last.of(x.share)
+			r.fillsHeap = x.Messages + next.heap.left
+			r.heapCapacity = max(1, r.fillsHeap+x.Histories-x.Ahead)
+			next.replicas[x.share] = &r
+		}
+	}
+	return next
+}
+
+// heapAfter returns the state of the heap after a new sample.
+func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
+	h, rests := m.heap, last.rests
+	if !h.Early {
+		rests = slices.Concat(rests[max(0, len(rests)+1-restSamples):], []int64{h.Live - h.Counted})
+	}
+	settled := h.Live // without the copies of a snapshot, so the rest counts with its lowest recent size
+	for _, rest := range rests {
+		settled = min(settled, h.Counted+rest)
+	}
+	withCopy := settled + IDsCopy(h.IDs)
+
+	reaches := func(was bool, size, mark int64) bool { return size >= mark || (was && size >= mark-marks.easing) }
+	next := heapState{
+		short:    reaches(last.short, h.Live, marks.short),
+		high:     reaches(last.high, h.Live, marks.high),
+		full:     reaches(last.full, h.Live, marks.full),
+		withCopy: reaches(last.withCopy, withCopy, marks.withCopy),
+		left:     min(marks.high-h.Live, marks.withCopy-withCopy),
+		ids:      h.IDs,
+		idsLeft:  max(0, marks.stopsAll-settled),
+		steady:   updateShort,
+		rests:    rests,
+	}
+	next.stopsAll = next.full || next.withCopy || (next.high && m.alone())
+	if !next.stopsAll {
+		next.steady = timeToFill(next.left, memoryFillRate)
+	}
+	return next
+}
+
+// connectionsAfter gives connections the memory that is free below the heap's alarm, and a reserve for late ones.
+// That reserve is renewed only by a regular sample, and not during the alarm.
+func (m *measurements) connectionsAfter(last connectionsState, wasHigh bool, marks heapMarks) connectionsState {
+	displaced := last.displaced || m.displaced
+	if m.Memory == 0 || wasHigh || m.heap.Early {
+		return connectionsState{last.limit, displaced}
+	}
+	free, late, most := marks.high-m.heap.Live, m.Memory/latePart, m.Memory/connectionsPart
+	// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier.
+	if (displaced || m.resting) && m.weighsOnHeap(m.sum(messagesOf)) {
+		if free -= marks.copies + late; free <= 0 {
+			most = last.limit
+		}
+	}
+	return connectionsState{limit: min(limitFor(m.connections+max(0, free)+late), most)}
+}
+
+// replicaAfter returns the state of the updated replica. The limits of its dispatcher and the node's own alarms
+// suffice for a replica that is alone.
+func (m *measurements) replicaAfter(r replicaState, heap heapState) *replicaState {
+	was, own, stored := r.shortage, m.updated, m.sum(storedOf)
+	free := m.usableDisk(own.FreeDisk, own.Stored, stored, len(m.joined))
+	r.shortage, r.steady, r.room = 0, steadyMax, measured{m.mark, free, unmeasured.memory}
+	if !m.alone() {
+		if m.Memory > 0 {
+			r.shortage, r.steady, r.room.memory = m.memoryShortage(was, heap)
+		}
+		r.room.disk -= headroom(own.FreeDisk, stored) / diskEasingPart
+		if !m.FillDisk && (free == 0 || (was&Disk != 0 && r.room.disk < 0)) {
+			r.shortage |= Disk
+		}
+	}
+	r.wait = min(r.steady, updateMax, heap.steady)
+	if free > 0 {
+		r.wait = min(r.wait, timeToFill(free, diskFillRate))
+	}
+	return &r
+}
+
+// memoryShortage returns the updated replica's reasons in OfMemory, how soon they could change, and its room.
+func (m *measurements) memoryShortage(was Shortage, heap heapState) (is Shortage, steady time.Duration, room Room) {
+	own, limit := m.updated, m.Memory/MessagesPart
+	marks := messageMarksOf(limit)
+
+	room = Room{max(0, m.left(marks.backlogEnds, messagesOf)), own.Messages, marks.reserve}
+	if m.left(marks.backlogBegins, messagesOf) <= 0 || (was&Backlog != 0 && room.Free == 0) {
+		is |= Backlog
+	}
+	room = room.LessHistories(max(0, room.Free-m.left(marks.backlogEnds, withHistoriesOf)))
+
+	bodiesMark := marks.bodiesBegin
+	if was&Memory != 0 {
+		bodiesMark = marks.bodiesEnd
+	}
+	large := own.Messages+own.Bodies >= m.equalShare(bodiesMark)
+	if m.left(bodiesMark, bodiesOf) <= 0 || heap.full || heap.withCopy || (heap.high && large) {
+		is |= Memory
+	}
+
+	unused := limit - max(m.sum(withHistoriesOf), m.sum(bodiesOf))
+	if is != 0 || unused <= 0 || heap.high {
+		return is, updateShort, room
+	}
+	return is, timeToFill(unused, memoryFillRate), room
+}
+
+// left returns how much the updated replica may still use before a mark for all replicas.
+func (m *measurements) left(mark int64, of func(Usage) int64) int64 {
+	var small, large int64
+	for _, x := range m.joined {
+		if used := of(x.Usage); used < m.equalShare(mark) {
+			small += used
+		} else {
+			large += used
+		}
+	}
+	// The small ones get their part even if the large ones grew past the mark before their leaders knew.
+	forSmall := mark + mark/smallShardsPart - small - min(large, mark)
+	return max(mark-small-large, min(m.equalShare(mark)-of(m.updated.Usage), forSmall))
+}
+
+func (m *measurements) alone() bool                 { return len(m.joined) <= 1 }
+func (m *measurements) equalShare(mark int64) int64 { return mark / int64(len(m.joined)) }
+
+func (m *measurements) sum(of func(Usage) int64) (sum int64) {
+	for _, x := range m.joined {
+		sum += of(x.Usage)
+	}
+	return sum
+}
+
+func messagesOf(u Usage) int64      { return u.Messages }
+func withHistoriesOf(u Usage) int64 { return u.Messages + u.Histories }
+func bodiesOf(u Usage) int64        { return u.Bodies }
+func storedOf(u Usage) int64        { return u.Stored }
+
+// usableDisk returns how much of a node's free disk space a replica may use that stores own bytes of all. It may use
+// all of it up to an equal share of what the backlogs can take.
+func (o Options) usableDisk(free, own, all int64, replicas int) int64 {
+	if replicas <= 1 || free >= plenty || o.FillDisk {
+		return free
+	}
+	return max(0, free-headroom(free, all), min(free, (all+free)/int64(replicas)-own))
+}
+
+// headroom returns the disk space that large shards leave to the others.
+func headroom(free, stored int64) int64 { return min((stored+free)/headroomPart, headroomMax) }
+
+// weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
+func (o Options) weighsOnHeap(messages int64) bool {
+	return o.Memory > 0 && messages >= o.Memory/weighsPart
+}
+
+func timeToFill(room, rate int64) time.Duration {
+	return max(time.Duration(min(float64(room)/float64(rate), steadyMax.Seconds())*float64(time.Second)), updateMin)
+}
