@@ -69,14 +69,14 @@ const (
 const (
 	readyBytes   = 10
 	ttlBytes     = 45
-	delayedBytes = 120
+	delayedBytes = 120 // also of a message with a TTL that is not packed
 	idBytes      = 130
 	retryBytes   = 250 // also of a dead letter without an error that is not packed
 	rejectBytes  = 370
 	groupBytes   = 730
 	queueBytes   = 3000
 	errorMax     = 256  // of an error, once the budget for details is used up
-	packedFrom   = 1024 // dead letters of a queue
+	packedFrom   = 1024 // messages of a queue
 )
 
 const (
@@ -94,13 +94,18 @@ var causes = []load{
 	{Operator: setsLimit}, {Workers: nack}, {IDTopic: true}, {Workers: reject}, {},
 }
 
-// draw returns the load of a seed. A value that is listed several times is more likely. Large nodes, clusters
-// and slow protocols cost more processor time, so they are rarer.
+// draw returns the load of a seed. A value that is listed several times is more likely. Large nodes and clusters
+// cost more processor time, so they come at intervals that have no common factor with the number of causes.
 func draw(seed uint64) load {
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := causes[seed%uint64(len(causes))]
-	l.Nodes, l.MiB = pick(r, 1, 1, 1, 1, 1, 1, 1, 3), pick(r, 128, 128, 128, 128, 128, 128, 128, 128, 128, 128, 128, 160, 192, 256, 512)
-	l.DefaultLimit = seed%2 == 0
+	l.Nodes, l.MiB, l.DefaultLimit = 1, 128, seed%2 == 0
+	if seed%7 == 2 {
+		l.Nodes = 3
+	}
+	if seed%8 == 0 || seed%8 == 5 {
+		l.MiB = min(pick(r, 160, 192, 256, 512), 768/l.Nodes)
+	}
 	l.Protocol = pick(r, "native", "native", "native", "http", "http", "stream", "amqp", "amqp", "sqs", "sqs")
 	l.Workers = cmp.Or(l.Workers, pick(r, ack, ack, ack, ack, nack, reject, silent, putOff))
 	if l.IDQueues > 0 {
@@ -117,7 +122,7 @@ func draw(seed uint64) load {
 func (l load) withDetails(r *rand.Rand) load {
 	oneIn := func(n int) bool { return r.IntN(n) == 0 }
 	l.Queues, l.Letters = pick(r, 1, 1, 5, 20, 50, 50, 200, 500, 1000, 2000), cmp.Or(l.Letters, pick(r, "", "", "", "", "", toExchange, toExchange, toFIFO))
-	l.Protect, l.TTL, l.IDs = oneIn(4), pick(r, 0, 0, 0, 0, 45, 3600, 3600), oneIn(7)
+	l.Protect, l.TTL, l.IDs = oneIn(4), pick(r, 0, 0, 0, 0, 0, 0, 45, 3600), oneIn(7)
 	l.Batch, l.Rate = pick(r, 10, 100, 500, 500, 1000, 1000), pick(r, 10_000, 15_000, 20_000)
 	l.ErrorBytes, l.Delay, l.FailureLimit = pick(r, 0, 0, 200, 1000), pick(r, 10, 20, 30, 30), pick(r, 2, 3, 10, 10)
 	l.Forgotten, l.KeepOverflow = pick(r, 0, 0, 20, 30), oneIn(2)
@@ -151,7 +156,7 @@ func (l *load) fitProtocol() {
 	case l.Protocol == "sqs" && l.Workers == reject:
 		l.Protocol = "http"
 	case l.Protocol == "sqs":
-		l.Batch = 10
+		l.Batch, l.Rate = 10, 1000
 		if l.Workers == nack {
 			l.Workers = silent
 		}
@@ -163,7 +168,7 @@ func (l *load) fitProtocol() {
 		l.FailureLimit = 10
 	}
 	if l.Workers == ack { // slow enough to leave a backlog
-		l.Rate /= 5
+		l.Rate = max(1000, l.Rate/5)
 	}
 	if pushes {
 		l.Batch = min(l.Batch, prefetchMax/l.Queues)
@@ -184,7 +189,7 @@ func (l load) perTake() int {
 func (l *load) size() {
 	const step = 20_000
 	most := min(600_000, 50*l.Rate)
-	if l.Operator != "" && (l.Operator == setsLimit || l.perTake() >= 100) { // the workers need not fail these jobs
+	if l.Operator != "" && l.Protocol != "sqs" { // the workers need not fail these jobs
 		most = 600_000
 	}
 	if l.Nodes > 1 {
@@ -233,6 +238,9 @@ func (l load) stored() int {
 	each := readyBytes
 	if l.TTL > 0 {
 		each = ttlBytes
+	}
+	if l.TTL > 0 && (l.Groups > 0 || l.Jobs/l.Queues < packedFrom) {
+		each = delayedBytes
 	}
 	if l.IDs {
 		each += idBytes

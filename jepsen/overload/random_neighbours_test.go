@@ -31,7 +31,7 @@ type habit struct {
 
 var habits = []habit{
 	{name: "push", protocol: "amqp", burst: 300, every: 5 * time.Second, take: 100, work: 200 * time.Millisecond},
-	{name: "poller", protocol: "sqs", burst: 40, every: 5 * time.Second, take: 10, work: 100 * time.Millisecond, collect: 40},
+	{name: "poller", protocol: "sqs", burst: 40, every: 10 * time.Second, take: 10, work: 100 * time.Millisecond, collect: 40},
 	{name: "loader", protocol: "http", burst: 1000, every: 30 * time.Second, take: 1000, once: true},
 	{name: "capped", protocol: "native", burst: 200, every: 2 * time.Second, take: 100, once: true, length: 1000},
 	{name: "flaky", protocol: "stream", burst: 100, every: 2 * time.Second, take: 100, work: 200 * time.Millisecond, failing: true},

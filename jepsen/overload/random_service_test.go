@@ -112,6 +112,7 @@ type service struct {
 
 	jobs, forgotten, ids ledger
 	failed               atomic.Int64 // attempts
+	takes                atomic.Int64
 	repaired             atomic.Bool
 }
 
@@ -243,8 +244,11 @@ func (v *service) start() (repair func()) {
 		}
 		w := w
 		v.background(func() (err error) {
-			for err == nil {
-				err = v.work(w, v.queues[int(turn.Add(1))%len(v.queues)], &limit)
+			for queue, got := "", 0; err == nil; {
+				if !v.repaired.Load() || got < v.load.perTake() { // a repaired worker empties one queue after the other
+					queue = v.queues[int(turn.Add(1))%len(v.queues)]
+				}
+				got, err = v.work(w, queue, &limit)
 			}
 			return fmt.Errorf("a worker: %w", err)
 		})
@@ -265,8 +269,9 @@ func (v *service) start() (repair func()) {
 	}
 }
 
-// work takes and settles one batch.
-func (v *service) work(w worker, queue string, limit *throttle) error {
+// work takes and settles one batch, and returns its size.
+func (v *service) work(w worker, queue string, limit *throttle) (int, error) {
+	v.takes.Add(1)
 	jobs, err := w.take(v.ctx, queue, v.load.Batch, 0)
 	o := outcome{v.load.Workers, v.load.ErrorBytes, v.load.delay()}
 	pause := max(time.Second*time.Duration(len(jobs))/time.Duration(v.load.Rate), time.Second/takesMax)
@@ -285,7 +290,7 @@ func (v *service) work(w worker, queue string, limit *throttle) error {
 		err = w.settle(v.ctx, queue, jobs, o)
 	}
 	limit.spend(v.ctx, pause)
-	return errors.Join(err, v.ctx.Err())
+	return len(jobs), errors.Join(err, v.ctx.Err())
 }
 
 // keepProducing publishes a few more jobs to one queue after the other.

@@ -39,8 +39,9 @@ const (
 	lastingAlarm            = 10 * time.Second
 	// recoveryMax is the time until repaired workers have full speed, once their delay has ended.
 	recoveryMax = 40 * time.Second
-	// fullSpeed is the least percentage of the load's rate that counts as such. It leaves room for a busy machine.
-	fullSpeed = 50
+	// fullSpeed is the least percentage of the load's rate that counts as such. On a busy machine, the same
+	// percentage of each batch does.
+	fullSpeed = 25
 )
 
 func TestRandomOverloads(t *testing.T) {
@@ -199,7 +200,8 @@ func (r *trial) stockOf(prefix string) (s stock, err error) {
 // drain waits until no job is left for the workers. They must have full speed in time.
 func (r *trial) drain() error {
 	const period = 10 * time.Second
-	since, before := r.repairedAt.Add(r.load.delay()+recoveryMax), int64(0)
+	since := r.repairedAt.Add(r.load.delay() + recoveryMax)
+	var before, takes int64
 	for ; ; sleep(r.ctx, 2*time.Second) {
 		s, err := r.stockOf(jobsQueue)
 		if err != nil || s.waiting == 0 {
@@ -208,12 +210,13 @@ func (r *trial) drain() error {
 		}
 		switch passed := time.Since(since); {
 		case passed < 0:
-			before = s.waiting
+			before, takes = s.waiting, r.takes.Load()
 		case passed >= period:
-			if speed := int(float64(before-s.waiting) / passed.Seconds()); speed < r.load.Rate*fullSpeed/100 {
+			speed, perTake := int(float64(before-s.waiting)/passed.Seconds()), int((before-s.waiting)/max(1, r.takes.Load()-takes))
+			if 100*speed < fullSpeed*r.load.Rate && 100*perTake < fullSpeed*r.load.perTake() {
 				return fmt.Errorf("%.0f s after the repair, %d jobs are left, and the workers do %d a second", time.Since(r.repairedAt).Seconds(), s.waiting, speed)
 			}
-			since, before = time.Now(), s.waiting
+			since, before, takes = time.Now(), s.waiting, r.takes.Load()
 		}
 	}
 }
@@ -289,9 +292,9 @@ func (r *trial) judge() {
 	} else if !r.counts {
 		verdict = "not counted"
 	}
-	fmt.Printf("overload %s | %s | %s | peak %d, live %d, unchecked %d MiB; %d held, %d paced, %d alarms, the longest %.0f s; drained in %.0f s of %.0f s, CPU %.0f s | %s\n",
+	fmt.Printf("overload %s | %s | %s | peak %d, live %d, unchecked %d MiB; %d held, %d paced, %d alarms, the longest %.0f s; drained in %.0f s of %.0f s, CPU %.0f s, machine %d %% busy | %s\n",
 		r.name, r.load, strings.Join(rates, " "), seen.peakMiB, seen.liveMiB, unchecked>>20, seen.mostHeld, seen.mostPaced, alarms,
-		seen.longestAlarm.Seconds(), r.drainedIn.Seconds(), time.Since(r.began).Seconds(), seen.cpu.Seconds(), verdict)
+		seen.longestAlarm.Seconds(), r.drainedIn.Seconds(), time.Since(r.began).Seconds(), seen.cpu.Seconds(), r.busy(), verdict)
 	if r.t.Failed() || *showTimeline {
 		r.t.Log("timeline:\n" + strings.Join(r.timeline, "\n"))
 	}

@@ -20,7 +20,8 @@ import (
 // watch records what an operator sees of a random overload: the status, the metrics and the processes.
 type watch struct {
 	*service
-	began time.Time
+	began   time.Time
+	stalled time.Duration // of the machine, before that
 
 	mu       sync.Mutex
 	seen     sights
@@ -41,7 +42,7 @@ const rowEvery = 4 * time.Second
 
 // startWatch watches until dismissClients. The end of a node ends the clients.
 func startWatch(v *service) *watch {
-	w := &watch{service: v, began: time.Now()}
+	w := &watch{service: v, began: time.Now(), stalled: stalledTime()}
 	every := func(pause time.Duration, look func()) {
 		v.background(func() error {
 			for ctx := v.ctx; sleep(ctx, pause); {
@@ -142,6 +143,15 @@ func usageOf(n *nodes.Node) (cpu time.Duration, majorFaults int) {
 	}
 	return 0, 0
 }
+
+// stalledTime returns for how long any process of the machine has waited for a core, or 0 if the kernel does not say.
+func stalledTime() time.Duration {
+	text, _ := os.ReadFile("/proc/pressure/cpu")
+	return time.Duration(numberAfter(string(text), "total=")) * time.Microsecond
+}
+
+// busy returns the percentage of the time so far in which a process has waited for a core.
+func (w *watch) busy() int { return int(100 * (stalledTime() - w.stalled) / time.Since(w.began)) }
 
 // mark adds a line to the timeline.
 func (w *watch) mark(line string) {
