@@ -33,7 +33,7 @@ func TestMemoryOfMessages(t *testing.T) {
 		{"waiting in few groups", many, 0, func(n int) record.Message { return record.Message{GroupKey: string(rune('a' + n/many%8))} }, 32},
 		{"waiting, published alone", 1, 0, func(int) record.Message { return record.Message{} }, 24},
 		{"leased", many, 4, func(int) record.Message { return record.Message{} }, 128},
-		{"expiring", many, 0, func(n int) record.Message { return record.Message{TTLMillis: 1_000_000} }, 128},
+		{"expiring", many, 0, func(n int) record.Message { return record.Message{TTLMillis: 1_000_000} }, 48},
 		{"leased, expiring", many, 4, func(n int) record.Message { return record.Message{TTLMillis: 1_000_000} }, 128},
 		{"scheduled in order", many, 0, func(n int) record.Message { return record.Message{DelayMillis: 1_000_000 + uint64(n)} }, 128},
 		{"scheduled in any order", many, 0, func(n int) record.Message {

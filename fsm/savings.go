@@ -19,7 +19,7 @@ func (sum *savings) change(was, now savings) {
 const (
 	packedPageBytes   = 200 // beside its rows and texts
 	textBytes         = 16  // beside its characters
-	dueBytes          = 32  // an entry in the index of times
+	dueBytes          = 26  // an entry in the index of times
 	strayBytes        = 36  // an entry in the index of IDs
 	packedLetterBytes = 40  // the most that a waiting message usually grows by when it becomes a packed letter
 )
