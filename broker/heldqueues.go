@@ -48,7 +48,7 @@ func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
 			now := s.Backlog(h.ID)
 			keepsIDs := h.ForIDs && now.IDs > h.Backlog.IDs/8*7
 			onDisk, inMemory := backlogUses(now, disk, memory)
-			return (!onDisk.High() && !inMemory.High() && !keepsIDs && now.LeakOf == 0 && s.Failures(h.ID).PacedMillis == 0) || !strings.HasPrefix(h.Name, prefix)
+			return (!onDisk.High() && !inMemory.High() && !keepsIDs && now.LeakOf == 0 && s.Slowed(h.ID) == fsm.Slowed{}) || !strings.HasPrefix(h.Name, prefix)
 		})
 	})
 	return all[:min(len(all), most)]
@@ -193,7 +193,7 @@ type heldReport struct {
 	version       command.Version
 	manyIDs       bool   // see purgedPart
 	mostlyLetters bool   // its dead letters take more room than its messages
-	pacedMillis   uint32 // see fsm.Failures
+	pacedMillis   uint32 // see fsm.Slowed
 }
 
 func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport {
@@ -202,7 +202,7 @@ func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport 
 		r.letterReport, r.version = readLetters(s, sh, h.Name), s.Version()
 		r.manyIDs = hasManyOfTheIDs(s, &r.queue)
 		r.mostlyLetters = s.Backlog(h.ID).MostlyDead(h.Cause)
-		r.pacedMillis = s.Failures(h.ID).PacedMillis
+		r.pacedMillis = s.Slowed(h.ID).PacedMillis
 	})
 	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
 	return r

@@ -229,6 +229,7 @@ var operations = []operation{
 	{kind: command.KindScheduleTick, forward: leaderOnly},
 	{kind: command.KindProcessEnded, forward: leaderOnly},
 	{kind: command.KindPace, forward: leaderOnly},
+	{kind: command.KindBrake, forward: leaderOnly},
 
 	// Frames without a command.
 	{op: transport.OpQuery, serve: serveQuery},

@@ -82,7 +82,7 @@ func TestLeaderRefusesItsOwnCommandsFromAnotherNode(t *testing.T) {
 		}
 		for _, x := range []command.Command{
 			&command.Leader{Node: "b"}, &command.DetachNode{Node: "a"}, &command.SetVersion{Version: 2}, &command.Checkpoint{},
-			&command.Unread{}, &command.AccessSet{}, &command.Certificates{}, &command.PoliciesDone{}, &command.Pace{},
+			&command.Unread{}, &command.AccessSet{}, &command.Certificates{}, &command.PoliciesDone{}, &command.Pace{}, &command.Brake{},
 		} {
 			require.Zero(t, submit(x), "%v", x.Kind())
 		}

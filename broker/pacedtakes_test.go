@@ -22,6 +22,10 @@ func withPolledJobs(t *testing.T, jobs int, test func(t *testing.T, s *takeStage
 		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) {
 			o.BacklogLimit, o.Budget = 2<<20, budget.New(budget.Options{Memory: 64 << 20})
 		})}
+		share := s.a.o.Budget.NewShare(0, false, budget.Sizes{})
+		share.Join()
+		share.Update(budget.Usage{Messages: 4 << 20, FreeDisk: 1 << 40})
+		share.SetOthersHeap(7 << 20)
 		s.near, s.far = s.dial(s.a), s.dial(s.b)
 		for _, name := range []string{"q", "neighbour"} {
 			err := s.near.CreateQueue(t.Context(), name, client.QueueSettings{FailureLimit: 3})
@@ -67,7 +71,7 @@ func TestPollersThatNeverAckRaiseNoAlarmIn20Minutes(t *testing.T) {
 				_, err := s.near.Publish(t.Context(), "neighbour", client.Message{})
 				require.NoError(t, err)
 			}
-			time.Sleep(4 * time.Minute)
+			time.Sleep(lease + time.Minute)
 			require.Zero(t, paced())
 		})
 	}
@@ -105,15 +109,12 @@ func TestJobsThatArePutOffArePacedOnlyIfTheyDoNotFit(t *testing.T) {
 	}{
 		"put off":    {15_000, 8 << 20, client.Downstream(errBadDeploy), false},
 		"small heap": {15_000, 3 << 20, client.Downstream(errBadDeploy), true},
-		"too many":   {30_000, 64 << 20, client.Downstream(errBadDeploy), true},
-		"retried":    {15_000, 64 << 20, errBadDeploy, true},
+		"too many":   {30_000, 8 << 20, client.Downstream(errBadDeploy), true},
+		"retried":    {15_000, 3 << 20, errBadDeploy, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
-				share := s.a.o.Budget.NewShare(0, false, budget.Sizes{})
-				share.Join()
-				share.Update(budget.Usage{Messages: 4 << 20, FreeDisk: 1 << 40})
-				share.SetOthersHeap(c.heap)
+				s.a.o.Budget.Of(0).SetOthersHeap(c.heap)
 				_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
 					return client.RetryAfter(time.Hour, c.failure)
 				}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))

@@ -60,8 +60,8 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if aside := q.countAside(); aside != q.asideBytes {
 		return fmt.Errorf("queue %d: %d bytes wait or are parked, %d counted", q.id, aside, q.asideBytes)
 	}
-	if taken, snoozed := s.countTaken(q), q.countSnoozed(); taken != q.taken || snoozed != q.snoozed {
-		return fmt.Errorf("queue %d: %d taken and %d snoozed messages, %d and %d counted", q.id, taken, snoozed, q.taken, q.snoozed)
+	if taken := s.countTaken(q); taken != q.taken {
+		return fmt.Errorf("queue %d: %d taken messages, %d counted", q.id, taken, q.taken)
 	}
 	if n := q.countForwarded(); n != q.forwarded {
 		return fmt.Errorf("queue %d: %d forwarded letters, %d counted", q.id, n, q.forwarded)

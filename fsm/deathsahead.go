@@ -10,15 +10,15 @@ func (s *view) DeathsAhead() uint64 { return s.deathsAhead - s.usable(s.saved).a
 
 // deathsAhead returns the part of s.deathsAhead that a queue has.
 func (q *queue) deathsAhead() uint64 {
-	ahead := q.groupDeathsAhead() + q.taken*TakenGrowth
+	ahead := q.groupDeathsAhead() + q.taken*takenGrowth
 	if q.settings.FailureLimit > 0 {
 		ahead += uint64(q.history.retried) * (deathBytes - moreBytes)
 	}
 	return ahead
 }
 
-// TakenGrowth is the memory that a taken message adds if it is never acked. No prefetch bounds such messages.
-const TakenGrowth = deathBytes + attemptBytes
+// takenGrowth is the memory that a taken message adds if it is never acked. No prefetch bounds such messages.
+const takenGrowth = deathBytes + attemptBytes
 
 const groupDeathBytes = messageBytes + deathBytes + moreBytes
 

@@ -68,7 +68,7 @@ func TestMemoryOfMessages(t *testing.T) {
 				t.Errorf("a message takes %.1f B, or %.1f B with the body in a file, more than %.0f", got, stored, c.bytes)
 			}
 			x.s.version = command.VersionCurrent // older ones count packed pages in full
-			counted := float64(x.s.MessageMemory()) / messages
+			counted := float64(x.s.MessageMemory()+x.s.HistoryMemory()) / messages
 			if counted < 0.7*stored || counted > 1.4*stored {
 				t.Errorf("a message takes %.1f B, but MessageMemory has %.1f B", stored, counted)
 			}

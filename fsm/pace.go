@@ -28,6 +28,12 @@ type pace struct {
 // paceMillis is how long a command lasts beyond two intervals, in which a failing worker gets messages to fail.
 const paceMillis = 10_000
 
+func lastsFor(every uint32) int64 { return 2*int64(every) + paceMillis }
+
+// paceEndWork is the work of timers that the end of a pacing counts for. Each may deliver a whole prefetch, and the
+// leader must see that before a thousand more end.
+const paceEndWork = 256
+
 func (p *pace) clone() *pace {
 	if p == nil {
 		return nil
@@ -52,20 +58,28 @@ func (s *state) setPace(c *command.Pace) Result {
 		q.pace = &pace{}
 		s.timers.move(timerPace, q.id, &q.pace.due, now+every)
 	}
-	q.pace.every, q.pace.until = c.EveryMillis, now+2*every+paceMillis
+	q.pace.every, q.pace.until = c.EveryMillis, now+lastsFor(c.EveryMillis)
 	return Result{}
 }
 
 // endInterval gives a paced queue a token, or ends the pacing. It returns false if the entry's budget is used up.
 func (s *state) endInterval(q *queue) bool {
-	if !s.work.budget.take(workTimed, 1) {
+	p, now, work := q.pace, s.clock.LeaseMillis, 1
+	ends := now >= p.until && !s.atWindow(q)
+	if ends && s.version.Brakes() {
+		work = paceEndWork
+	}
+	if !s.work.budget.take(workTimed, work) {
 		return false
 	}
-	if p, now := q.pace, s.clock.LeaseMillis; now < p.until {
-		p.tokens = max(p.tokens, 1)
-		s.timers.move(timerPace, q.id, &p.due, now+int64(p.every))
-	} else {
+	if ends {
 		s.endPace(q)
+		q.trend.forgive(now)
+	} else {
+		if s.brake.hasTurn(q) {
+			p.tokens = max(p.tokens, 1)
+		}
+		s.timers.move(timerPace, q.id, &p.due, now+int64(p.every))
 	}
 	s.deliverLater(q)
 	return true
@@ -111,69 +125,9 @@ func (s *view) pacedOffer(q *queue, limit uint64) uint64 {
 
 // pacing adds that the queue is paced, also while it has a token.
 func (e *explainer) pacing() {
-	if p := e.q.pace; p != nil {
-		e.add(e.q.ready() > 0, ExplainedCause{Kind: api.ExplainPaced, Of: uint64(p.every)})
+	if e.q.pace != nil {
+		e.add(e.q.ready() > 0, ExplainedCause{Kind: api.ExplainPaced, Of: uint64(e.s.slowed(e.q).PacedMillis)})
 	}
-}
-
-// noteFailure lists a queue for Activity.Failed.
-func (w *work) noteFailure(q *queue) {
-	if n := len(w.failed); n == 0 || w.failed[n-1] != q.id {
-		w.failed = append(w.failed, q.id)
-	}
-}
-
-// Failures has the figures by which the leader decides to pace a queue.
-type Failures struct {
-	Queue         string
-	Backlog       Backlog // also of a queue at a limit of its own, which failures enlarge all the same
-	Memory        uint64  // of its dead letters and taken messages, and of the histories of its messages
-	Failed, Acked uint64  // attempts since the queue was created
-	Leased        uint64
-	Taken         uint64 // the part of Leased that takes hold
-	Remaining     uint64 // messages that are not dead; snoozed ones may count only in part
-	PacedMillis   uint32 // the interval; 0: it is not paced
-
-	// Blameless says that most of its tried messages are snoozed or taken, and have not failed. Unpacking is then
-	// what the queue adds to MessageMemory if its ready messages follow them, and the failed ones die.
-	Blameless bool
-	Unpacking uint64
-}
-
-func (s *view) Failures(queueID uint64) Failures {
-	q, ok := s.queues.Get(queueID)
-	if !ok || !s.version.PacesFailures() || (q.source != 0 && !s.version.PacksPages()) { // unpacked letters hardly grow
-		return Failures{}
-	}
-	b := s.backlogOf(q)
-	f := Failures{Queue: q.name, Backlog: b, Memory: b.Dead.Memory + uint64(q.history.memory) - s.usable(q.memoryCounted.saved).histories,
-		Failed: q.deliveries.failed, Acked: q.acked, Leased: uint64(q.leased.Len()), Remaining: q.messageCount() - uint64(q.parked.Len())}
-	f.Taken, f.Memory = q.taken, f.Memory+q.taken*messageBytes
-	dying := uint64(max(0, q.history.retried-int64(q.snoozed)))
-	f.Blameless = q.snoozed+q.taken > 2*dying
-	if f.Blameless {
-		f.Remaining -= q.snoozed * 3 / 4 // a further snooze adds only an attempt to the history
-	}
-	if !s.version.PacksPages() || !q.packsLetters() { // otherwise a letter is smaller than a lease
-		dying += q.taken
-	}
-	f.Unpacking = q.ready()*(messageBytes-packedBytes) + dying*deathBytes
-	if q.pace != nil {
-		f.PacedMillis = q.pace.every
-	}
-	return f
-}
-
-// snoozeCount returns 1 if a waiting message is snoozed: a worker has put it off, and it has never failed.
-func (m *message) snoozeCount() uint64 { return uint64(bitIf(m.attempts > 0 && m.failures == 0, 1)) }
-
-// countSnoozed computes h.snoozed from the messages.
-func (h *messages) countSnoozed() (n uint64) {
-	h.waiting.Scan(func(_ uint64, m message) bool {
-		n += m.snoozeCount()
-		return true
-	})
-	return n
 }
 
 // append writes the pace to a snapshot, and restorer.pace reads it.
@@ -192,12 +146,13 @@ func (x *restorer) pace(c *wire.Cursor, q *queue) {
 	if x.s.version.PacesFailures() && !c.Nil() {
 		q.pace = &pace{every: c.Uint32(), tokens: readCounter(c), until: readDeadline(c)}
 		x.s.timers.move(timerPace, q.id, &q.pace.due, readDeadline(c))
+		q.trend.lacking = LackingLeast + lackingSpare // so that this replica prolongs the pacing if it leads
 	}
 }
 
 // checkPace checks that a pacing has its timer, and will end.
 func (s *checker) checkPace(p *pace) error {
-	if p != nil && (p.every == 0 || p.due <= 0 || p.until > s.clock.LeaseMillis+2*int64(p.every)+paceMillis) {
+	if p != nil && (p.every == 0 || p.due <= 0 || p.until > s.clock.LeaseMillis+lastsFor(p.every)) {
 		return fmt.Errorf("pace %+v", *p)
 	}
 	return nil

@@ -7,13 +7,19 @@ import "github.com/ferrymq/ferrymq/fsm/pages"
 // between replicas, and after a restore, so Apply must never read it.
 
 // savings are the bytes by which MessageMemory, HistoryMemory and DeathsAhead are below the unpacked sizes.
-type savings struct{ messages, histories, ahead uint64 }
+type savings struct {
+	messages, histories, ahead uint64
+
+	// tried is the growth by leases and retries. No hold stops it, so it counts as HistoryMemory, not as MessageMemory.
+	tried uint64
+}
 
 // change replaces a part of a sum.
 func (sum *savings) change(was, now savings) {
 	sum.messages += now.messages - was.messages
 	sum.histories += now.histories - was.histories
 	sum.ahead += now.ahead - was.ahead
+	sum.tried += now.tried - was.tried
 }
 
 const (
@@ -89,6 +95,7 @@ func (q *queue) savings() savings {
 	later := func(letters uint64) uint64 { return letters - min(letters, unpacked) }
 	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes) // it leaves the index of times
 	saved.ahead = later(q.groupDeathsAhead()/groupDeathBytes) * (groupDeathBytes - packedLetterBytes)
+	saved.tried = q.triedCount() * triedBytes
 	return saved
 }
 

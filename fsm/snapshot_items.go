@@ -49,6 +49,9 @@ func (f *frameWriter) queue(q *queue) bool {
 	}
 	b = q.letterExpiry.append(b, f.version)
 	b = q.pace.append(b, f.version)
+	if f.version.Brakes() {
+		b = wire.AppendInt(b, q.ackedAt)
+	}
 	if f.version.SharesQueues() {
 		b = wire.AppendString(b, q.creator)
 	}
@@ -87,6 +90,9 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	}
 	q.letterExpiry = readLetterExpiry(c, s.version)
 	x.pace(c, q)
+	if s.version.Brakes() {
+		q.ackedAt = readDeadline(c)
+	}
 	if s.version.SharesQueues() {
 		q.creator = c.StringMax(api.MaxPrincipalBytes)
 	}

@@ -74,6 +74,7 @@ const (
 	KindQueueChange    Kind = 47
 	KindPoliciesDone   Kind = 48
 	KindPace           Kind = 49
+	KindBrake          Kind = 50
 )
 
 // table has, for each kind, its name in dumps of the log and a function that makes an empty command.
@@ -131,6 +132,7 @@ var table = [...]struct {
 	KindQueueChange:    {"queuechange", func() Command { return new(QueueChange) }},
 	KindPoliciesDone:   {"policiesdone", func() Command { return new(PoliciesDone) }},
 	KindPace:           {"pace", func() Command { return new(Pace) }},
+	KindBrake:          {"brake", func() Command { return new(Brake) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -26,15 +26,24 @@ func (s *Share) HeapCapacity() int64 { return s.decided().heapCapacity }
 // SetOthersHeap records the least HeapCapacity of the other replicas, or 0.
 func (s *Share) SetOthersHeap(capacity int64) { s.othersHeap.Store(capacity) }
 
-// ForFailures limits a room to the fullest heap of any replica, and returns what that has left. It is often
-// a follower's, because the node of a worker also keeps its unacked messages. Holds do not use this, or the clients
-// of one node could stop the publishers of all. r.Used must include Usage.Histories. s may be nil.
-func (s *Share) ForFailures(r Room) (Room, int64) {
-	if s == nil || !s.of.weighsOnHeap(s.Usage().Messages) {
-		return r, plenty
+// heapHoldsAll is the number of reserves before the heap's alarm from which small queues are held too, see usableHeap.
+const heapHoldsAll = 3
+
+// Spare returns what stored messages can still add before small queues are held: on the heap, and to the backlog
+// without its histories. Either may be negative. limit is that of the backlog, and s may be nil.
+//
+// The fullest heap of any replica counts. It is often a follower's, because the node of a worker also keeps its
+// unacked messages. Holds do not use it, or the clients of one node could stop the publishers of all.
+func (s *Share) Spare(limit, used, histories int64) (heap, backlog int64) {
+	_, backlog = BacklogAlarm(limit)
+	if s != nil {
+		own, others := s.decided().room.memory, s.othersRoom.Load().memory
+		backlog = min(backlog, own.Free+own.Used, others.Free+others.Used)
+		heap = min(cmp.Or(s.HeapCapacity(), plenty), cmp.Or(s.othersHeap.Load(), plenty))
 	}
-	left := min(cmp.Or(s.decided().heapCapacity, plenty), cmp.Or(s.othersHeap.Load(), plenty)) - r.Used
-	now := left + s.Usage().Ahead
-	r.Free = min(r.Free, s.of.usableHeap(now))
-	return r.LessHistories(max(0, r.Free-s.of.usableHeap(left))), now
+	reserve := limit / reservePart
+	if heap == 0 || heap == plenty { // it is not measured, so messages may have all of it
+		heap = limit + limit/2
+	}
+	return heap - used - histories - heapHoldsAll*reserve, backlog - used - reserve
 }

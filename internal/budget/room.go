@@ -178,7 +178,7 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 // keys, many queues or many connections can fill the heap before the messages have reached their own limit.
 // ahead is what they will add without any publish.
 func (s *Share) heapRoom(messages, ahead int64) int64 {
-	if !s.of.weighsOnHeap(messages) {
+	if !s.of.weighsOnHeap(messages + s.Usage().Histories - s.Usage().Ahead) {
 		return plenty
 	}
 	return s.of.usableHeap(s.decided().fillsHeap - messages - ahead)
@@ -187,19 +187,6 @@ func (s *Share) heapRoom(messages, ahead int64) int64 {
 // usableHeap returns the room in a heap with so much left before its alarm. The heap varies, so its last part
 // counts a third. Producers then stop below the point where its alarm ends.
 func (b *Budget) usableHeap(left int64) int64 { return max(0, left/3, left-b.Memory/16) }
-
-// BeforeAlarm returns the memory that messages can still take until an alarm begins. A limit of 0 is none. s may be nil.
-func (s *Share) BeforeAlarm(limit, used int64) int64 {
-	begins, _ := BacklogAlarm(limit)
-	if limit == 0 {
-		begins = plenty
-	}
-	if s == nil {
-		return begins - used
-	}
-	own, others := s.decided().room.memory, s.othersRoom.Load().memory
-	return min(begins, s.decided().fillsHeap, own.Free+own.Used, others.Free+others.Used) - used
-}
 
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
 func (s *Share) HeapShort() bool { return s != nil && s.of.decision.Load().heap.short }

@@ -1,223 +1,193 @@
 package dispatch
 
 import (
-	"math"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A hold stops only publishes, but failures enlarge the messages that are stored already. So the leader paces a
-// queue (fsm/pace.go) while all of this is true:
+// A hold stops only publishes, but stored messages grow too: by a lease, a failure or a trim. So the leader adds up
+// the unfinished memory of all queues: their leases and retries, and while queues fail or trim, their dead letters.
+// The shard is short if that is more than a reserve, and a quarter as much no longer fits beside the room that small
+// queues need. Then the leader brakes the shard (fsm/brake.go), and paces (fsm/pace.go):
 //
-//  1. The queue is held for memory, or is paced and nearly held: the measured heap varies. Here the heap of
-//     any replica counts like the leader's.
-//  2. Since then it has grown, and so have its dead letters and histories. Letters that are routed to another queue
-//     count once that is held too, because they then wait at their source.
-//  3. More than one attempt in ten fails, or pollers take ever more messages without an ack. SQS workers fail so.
-//  4. At this rate, the remaining messages of such queues would raise an alarm. Otherwise pacing would only keep
-//     healthy jobs waiting behind a few bad ones.
+//   - the queues that fail, for as long as any of them does;
+//   - the queues with more than their share of leases. SQS workers fail by never acking.
 //
-// The leader looks only after an entry with failures, or with takes of a queue that is not paced. So without failures
-// the pacing runs out.
+// The paced queues share one trickle of untried messages, which slows as the shortage grows.
 
 const (
-	paceAgain    = time.Second // the least time between two commands for a queue
-	growthPart   = 8           // of the reserve: less is no growth
-	nearlyHeld   = 8           // reserves
-	failingFor   = 10 * time.Minute
-	forgiveAfter = 10 * time.Second // without a failure: these may be other workers
+	marginPart = 4  // of the unfinished memory: a snapshot copies so much of it
+	lookPart   = 16 // of a reserve: after so much growth the leader looks again
+	lookEvery  = time.Second
 
-	assumedGrowth = 1 << 10 // bytes for each attempt, until it is measured
+	recentMillis  = 20_000     // for a failure or a trim
+	ackedMillis   = 5 * 60_000 // for an ack
+	logMillis     = 60_000
+	intervalMax   = 10_000 // of a command.Pace, so that it runs out within 40 s
+	sharedSlowest = 1000   // the trickle of many queues, whose failures must come often enough to prolong the pacing
 
-	acksPerFailure = 9
-	lackingLeast   = 128 // acks that a healthy queue may lack by chance
-	lackingSpare   = 64  // acks that are remembered beyond that, so a few lucky attempts end no pacing
+	leaseBytes   = 400 // with its failure
+	trustedTimes = 4   // queues with a recent ack share so many times the leases of the others
 )
 
-// paceMillis has the intervals by the kind of publisher for which a queue is held. So the less room is left, the
-// more slowly it fills.
-var paceMillis = [...]uint32{budget.Producer: 100, budget.Colleague: 1000, budget.Worker: 10_000}
+// trickleMillis has the time between two untried messages of all paced queues, for each half reserve that is lacking.
+var trickleMillis = [...]uint64{100, 1000, 10_000}
 
-// failing is the leader's record of a held queue. It is kept for failingFor after the last failure.
-type failing struct {
-	leastMemory, leastFailed uint64 // of all its messages, and of the failed ones
-	failed, acked            uint64 // its counters at the last look
-	lacking                  int64  // the acks that would outweigh its recent failures
-	mayTake                  uint64 // more taken messages count as failing
-	seen, nextCommand        int64  // by Options.Now
+// spare is the memory that stored messages can still add before small queues are held.
+type spare struct{ heap, backlog, reserve int64 }
 
-	markMemory, markAttempts uint64  // where the measurement of growth began
-	growth                   uint64  // bytes for each attempt
-	ahead                    amounts // what an attempt of each remaining message will add
+// lacks returns the memory by which the shard is short. It is not short at 0 or less.
+func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
+	var tried, letters, ahead, lacking uint64
+	trims := false
+	for i := range queues {
+		q := &queues[i]
+		tried, letters, ahead = tried+q.Tried, letters+q.Letters, ahead+q.RetriesAhead
+		if !within(q.AckedAt, now, ackedMillis) {
+			ahead += q.TakenAhead
+		}
+		if within(q.FailedAt, now, recentMillis) {
+			lacking += q.Lacking
+		}
+		trims = trims || within(q.TrimmedAt, now, recentMillis)
+	}
+	if lacking <= fsm.LackingLeast && !trims { // old dead letters slow nobody
+		letters = 0
+	}
+	if int64(tried+letters) <= room.reserve {
+		return 0
+	}
+	// A snapshot copies no dead letters. Their margin is small, so a large queue is held before it is paced.
+	margin := min(int64(letters)/marginPart, 2*room.reserve)
+	return max(int64(tried)/marginPart+margin-room.heap, int64(ahead)+margin/marginPart-room.backlog)
 }
 
-// amounts has bytes for each of the two alarms. Histories count only for the heap's.
-type amounts struct{ backlog, heap int64 }
-
-func (a *amounts) add(n int64, b amounts) {
-	a.backlog += n * b.backlog
-	a.heap += n * b.heap
-}
-
-func newFailing(f *fsm.Failures, now int64) *failing {
-	q := &failing{failed: f.Failed, acked: f.Acked, mayTake: math.MaxUint64, seen: now,
-		markMemory: f.Backlog.Memory, markAttempts: attemptsOf(f), growth: assumedGrowth}
-	if f.PacedMillis != 0 { // an earlier leader has seen it grow
-		q.lacking = lackingLeast + int64(f.Leased) + lackingSpare
-	} else {
-		q.leastMemory, q.leastFailed = f.Backlog.Memory, f.Memory
-	}
-	return q
-}
-
-func attemptsOf(f *fsm.Failures) uint64 { return f.Failed + f.Acked + f.Taken }
-
-// estimate updates ahead. It measures the growth again whenever the queue has grown by the given bytes.
-func (q *failing) estimate(f *fsm.Failures, by uint64, hoards bool) {
-	memory, attempts := f.Backlog.Memory, attemptsOf(f)
-	grown := memory > q.markMemory+by
-	if grown {
-		q.growth = (memory - q.markMemory) / uint64(max(1, int64(attempts-q.markAttempts)))
-	}
-	if grown || memory < q.markMemory {
-		q.markMemory, q.markAttempts = memory, attempts
-	}
-	each := q.growth
-	if hoards {
-		each += fsm.TakenGrowth
-	}
-	all := int64(each * f.Remaining)
-	q.ahead = amounts{all, all}
-	if f.Blameless {
-		q.ahead.backlog = min(all, int64(f.Unpacking))
-	}
-}
-
-// hoards reports whether pollers hold more messages than before. They may always take again what they have settled,
-// up to a batch that the room allows.
-func (q *failing) hoards(f *fsm.Failures, room budget.Room) bool {
-	more := f.Taken > q.mayTake
-	batch := uint64(max(api.MaxItems, room.Free/assumedGrowth))
-	q.mayTake = min(max(q.mayTake, f.Taken), f.Taken+batch)
-	return more
-}
-
-// grows records a look at the queue, and reports whether the rules 2 and 3 hold.
-func (q *failing) grows(f *fsm.Failures, by uint64, hoards bool) bool {
-	excused := lackingLeast + int64(f.Leased) // a worker may reject at once, and ack in batches
-	q.lacking += acksPerFailure*int64(f.Failed-q.failed) - int64(f.Acked-q.acked)
-	q.lacking = min(max(q.lacking, 0), excused+lackingSpare)
-	if hoards {
-		q.lacking = excused + lackingSpare
-	}
-	q.failed, q.acked = f.Failed, f.Acked
-	q.leastMemory, q.leastFailed = min(q.leastMemory, f.Backlog.Memory), min(q.leastFailed, f.Memory)
-	return q.lacking > excused && f.Backlog.Memory > q.leastMemory+by && f.Memory > q.leastFailed+by
-}
+func within(at, now, millis int64) bool { return at != 0 && now-at < millis }
 
 // pacer decides which queues are paced. Only the collector uses it.
 type pacer struct {
-	limit  int64 // Options.BacklogLimit
-	queues map[uint64]*failing
-	ahead  amounts // the sum over queues
-	swept  int64
+	queues   []fsm.Unfinished // of the last look
+	looked   int64            // by Options.Now
+	used     int64            // the least memory of the messages since then
+	proposed <-chan transport.Result
+
+	began, planned int64 // on the lease clock: the first and the last look of this shortage; 0: there is none
+	logged         int64 // likewise
 }
 
-// nearly returns the room in which the queues that are nearly held are held.
-func nearly(room budget.Room) budget.Room {
-	room.Free = max(0, room.Free-nearlyHeld*room.Reserve)
-	return room
-}
-
-// look returns the interval for a command that a queue needs now, or 0. spare is the memory left before an alarm.
-func (p *pacer) look(id uint64, f *fsm.Failures, room budget.Room, spare amounts, now int64) uint32 {
-	size, idle := int64(f.Backlog.Memory), int64(f.Backlog.Dead.Memory)
-	if !room.Holds(size, idle, budget.Producer) && (f.PacedMillis == 0 || !nearly(room).Holds(size, idle, budget.Producer)) {
-		return 0
+// isDue reports whether the leader has to look at the queues. It waits for the commands of the last look.
+func (p *pacer) isDue(used, reserve, now int64) bool {
+	p.used = min(p.used, used)
+	if (p.proposed != nil && len(p.proposed) == 0) || (used-p.used < reserve/lookPart && now-p.looked < int64(lookEvery)) {
+		return false
 	}
-	millis := paceMillis[budget.Producer]
-	room.Free = min(room.Free, budget.MemoryRoom(p.limit, room.Used).Free) // a hold counts histories only in part
-	for who, interval := range paceMillis {
-		if room.Holds(size, idle, budget.Publisher(who)) {
-			millis = interval
+	p.looked, p.used = now, used
+	return true
+}
+
+// trusts returns how long an ack shows that a queue is healthy. Acks from before the shortage do so only if the
+// next batches of their queues fit, because a bad deploy follows acks too.
+func (p *pacer) trusts(leases uint64, now int64) int64 {
+	var batches uint64
+	for i := range p.queues {
+		if q := &p.queues[i]; q.PacedMillis == 0 && q.AckedAt <= p.began && within(q.AckedAt, now, ackedMillis) {
+			batches += min(q.Ready, api.MaxItems)
 		}
 	}
-	if now-p.swept > int64(time.Minute) {
-		p.sweep(now)
+	if batches > leases {
+		return min(now-p.began, ackedMillis)
 	}
-	q := p.queues[id]
-	if q == nil {
-		q = newFailing(f, now)
-		p.queues[id] = q
-	}
-	hoards := q.hoards(f, room)
-	if f.PacedMillis == 0 && !hoards && f.Failed == q.failed { // a healthy take
-		return 0
-	}
-	if f.PacedMillis == 0 && now-q.seen > int64(forgiveAfter) {
-		q.lacking = 0
-	}
-	q.seen = now
-	step := uint64(room.Reserve / growthPart)
-	p.ahead.add(-1, q.ahead)
-	fails := q.grows(f, step, hoards)
-	q.estimate(f, step, hoards)
-	if !fails {
-		q.ahead = amounts{}
-	}
-	p.ahead.add(1, q.ahead)
-	fits := p.ahead.backlog < spare.backlog-room.Reserve/2 && p.ahead.heap < spare.heap-room.Reserve/2
-	if !fails || fits || now < q.nextCommand {
-		return 0
-	}
-	q.nextCommand = now + int64(paceAgain)
-	return millis
+	return ackedMillis
 }
 
-// sweep forgets the queues that no longer fail.
-func (p *pacer) sweep(now int64) {
-	p.swept = now
-	for id, q := range p.queues {
-		if now-q.seen > int64(failingFor) {
-			p.ahead.add(-1, q.ahead)
-			delete(p.queues, id)
+// plan returns the commands that the shard needs now, or nil if it is not short. now is the lease clock.
+func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []*command.Pace) {
+	lacks := room.lacks(p.queues, now)
+	if lacks <= 0 {
+		return nil, nil
+	}
+	if now-p.planned > recentMillis || p.planned == 0 {
+		p.began = now
+	}
+	leases := uint64(max(api.MaxItems, room.reserve/2/leaseBytes))
+	trust := p.trusts(trustedTimes*leases, now)
+	var slowed, others, trusted, trustedLeases uint64
+	failed := false // since the last look
+	for i := range p.queues {
+		q := &p.queues[i]
+		isTrusted := within(q.AckedAt, now, trust)
+		if isTrusted && q.Leased > 0 {
+			trusted, trustedLeases = trusted+1, trustedLeases+q.Leased
+		}
+		if q.Fails || q.PacedMillis != 0 {
+			slowed++
+		} else if !isTrusted && q.Leased+q.Lacking > 0 {
+			others++
+		}
+		failed = failed || (q.Fails && q.FailedAt >= max(p.planned, now-recentMillis))
+	}
+	p.planned = now
+	gap := trickleMillis[min(2*lacks/room.reserve, int64(len(trickleMillis)-1))]
+	every := min(max(1, slowed)*gap, max(intervalMax, slowed*sharedSlowest))
+	brake = &command.Brake{Window: uint32(max(1, leases/max(1, slowed+others))), AckedMillis: uint32(trust), EveryMillis: uint32(every)}
+	every = min(every, intervalMax)
+	for i := range p.queues {
+		q := &p.queues[i]
+		hoards := q.Leased > uint64(brake.Window)
+		if within(q.AckedAt, now, trust) {
+			hoards = trustedLeases > trustedTimes*leases && q.Leased > trustedTimes*leases/trusted
+		}
+		if ((hoards && q.Rises) || (q.Fails && failed)) && q.Renewable {
+			paces = append(paces, &command.Pace{Queue: q.Queue, EveryMillis: uint32(every)})
 		}
 	}
+	return brake, paces
 }
 
-// paceFailing looks at the queues in which an entry had failures or takes. It does so during an alarm too.
-func (d *Dispatcher) paceFailing(queues []uint64) {
-	if len(queues) == 0 {
-		return
-	}
+// pace looks at the queues after an entry, if the memory could be short. It does so during an alarm too.
+func (d *Dispatcher) pace() {
 	r, _ := d.rooms()
-	room, heap := d.share().ForFailures(r.memory)
-	if !nearly(room).Tight() {
+	p, room := &d.pacer, r.spare
+	if room.reserve == 0 || min(room.heap, room.backlog) > r.memory.Used || !p.isDue(r.memory.Used, room.reserve, d.node.o.Now()) {
 		return
 	}
-	all := make([]fsm.Failures, len(queues))
+	var now int64
+	var version command.Version
 	d.group.View(func(s fsm.View) {
-		for i, id := range queues {
-			all[i] = s.Failures(id)
-		}
+		p.queues, now, version = s.Unfinished(p.queues[:0]), s.Clock().LeaseMillis, s.Version()
 	})
-	for i, id := range queues {
-		f := &all[i]
-		millis := d.pacer.look(id, f, room, amounts{r.spare, heap}, d.node.o.Now())
-		if millis == 0 {
-			continue
-		}
-		d.Propose(&command.Pace{Queue: f.Queue, EveryMillis: millis}) // if it is lost, a later failure repeats it
-		d.group.View(func(s fsm.View) {
-			d.noteHeld(s, fsm.HeldQueue{ID: id, Name: f.Queue, Cause: api.CauseMemory, Backlog: f.Backlog}, false)
-		})
-		if f.PacedMillis == 0 {
-			d.node.o.Logger.Warn("a queue is paced, because its failures fill the memory: repair its workers, or see ferry explain",
-				"group", d.id, "queue", f.Queue, "message_memory", f.Backlog.Memory)
+	brake, paces := p.plan(room, now)
+	if brake != nil && version.Brakes() {
+		p.proposed = d.Propose(brake) // if a command is lost, a later look repeats it
+	}
+	for _, x := range paces {
+		p.proposed = d.Propose(x)
+	}
+	if brake != nil && !within(p.logged, now, logMillis) && d.logSlowed() {
+		p.logged = now
+	}
+}
+
+// logSlowed logs how many queues are paced or wait to trim, and reports whether there are any.
+func (d *Dispatcher) logSlowed() bool {
+	var paced, trims []string
+	for i := range d.pacer.queues {
+		if q := &d.pacer.queues[i]; q.PacedMillis != 0 {
+			paced = append(paced, q.Queue)
+		} else if q.WaitsToTrim {
+			trims = append(trims, q.Queue)
 		}
 	}
+	log := func(text string, queues []string) {
+		if len(queues) > 0 {
+			d.node.o.Logger.Warn(text, "group", d.id, "queue", queues[0], "queues", len(queues))
+		}
+	}
+	log("a queue is paced, because failed and unacked messages fill the memory: repair its workers, or see ferry explain", paced)
+	log("a length limit waits, because dead letters fill the memory: consume or purge them, or see ferry explain", trims)
+	return len(paced)+len(trims) > 0
 }

@@ -23,7 +23,7 @@ var examples = []command.Command{
 	&command.QueueChange{}, &command.QueueOptions{}, &command.QueueTouch{}, &command.QueuePurge{}, &command.QueuePause{}, &command.SetVersion{}, &command.Checkpoint{}, &command.Commit{}, &command.Amend{}, &command.Breaker{},
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
 	&command.Reply{}, &command.Await{}, &command.AccessSet{}, &command.Certificates{}, &command.PoliciesDone{}, &command.LayoutSet{}, &command.Copy{}, &command.Take{},
-	&command.Route{}, &command.Schedule{}, &command.ScheduleTick{}, &command.ProcessEnded{}, &command.Pace{},
+	&command.Route{}, &command.Schedule{}, &command.ScheduleTick{}, &command.ProcessEnded{}, &command.Pace{}, &command.Brake{},
 	&command.ExchangeCreate{}, &command.ExchangeDelete{}, &command.Bind{}, &command.Unbind{},
 }
 

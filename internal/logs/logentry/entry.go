@@ -51,6 +51,8 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Node, c.Boot = x.Node, x.Boot
 	case *command.Pace:
 		c.Queue, c.EveryMillis = x.Queue, x.EveryMillis
+	case *command.Brake:
+		c.Window, c.AckedMillis, c.EveryMillis = x.Window, x.AckedMillis, x.EveryMillis
 	case *command.Open:
 		c.Session, c.IdleMillis, c.User = id(x.Session), x.IdleExpiryMillis, x.Principal
 	case *command.Attach:

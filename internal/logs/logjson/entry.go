@@ -89,13 +89,15 @@ type Command struct {
 	TopicSettings  *api.TopicSettings `json:"topic_settings,omitempty"`
 	Filter         string             `json:"filter,omitempty"` // subscribe
 	Required       bool               `json:"required,omitempty"`
-	Bound          bool               `json:"bound,omitempty"`    // subscribe: deleted with its session
-	NoRetry        bool               `json:"no_retry,omitempty"` // request
-	Taken          []uint64           `json:"taken,omitempty"`    // request: numbers of earlier requests that are answered
-	WithinMillis   uint32             `json:"within,omitempty"`   // request: time until its deadline
-	EveryMillis    uint32             `json:"every,omitempty"`    // pace
-	Polled         bool               `json:"polled,omitempty"`   // request: a worker polls its queue
-	Version        uint16             `json:"version,omitempty"`  // version: new machine version
+	Bound          bool               `json:"bound,omitempty"`        // subscribe: deleted with its session
+	NoRetry        bool               `json:"no_retry,omitempty"`     // request
+	Taken          []uint64           `json:"taken,omitempty"`        // request: numbers of earlier requests that are answered
+	WithinMillis   uint32             `json:"within,omitempty"`       // request: time until its deadline
+	EveryMillis    uint32             `json:"every,omitempty"`        // pace, brake
+	Window         uint32             `json:"window,omitempty"`       // brake
+	AckedMillis    uint32             `json:"acked_within,omitempty"` // brake
+	Polled         bool               `json:"polled,omitempty"`       // request: a worker polls its queue
+	Version        uint16             `json:"version,omitempty"`      // version: new machine version
 
 	User       string `json:"user,omitempty"`        // open, attach, certificates
 	Allowed    bool   `json:"allowed,omitempty"`     // certificates

@@ -1,0 +1,158 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/pages"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The leader decides on pacing by the figures in this file. They differ between replicas, so Apply must never read them.
+
+// A queue fails if more than one attempt in ten has failed lately.
+const (
+	acksPerFailure = 9
+	LackingLeast   = 128 // acks that a healthy queue may lack by chance
+	lackingSpare   = 64  // acks that are remembered beyond that, so a few lucky attempts end no pacing
+)
+
+// trend has the recent failures, leases and trims of a queue. It is in no snapshot. Its times are on the lease clock.
+type trend struct {
+	lacking             uint64 // the acks that would outweigh the failures
+	peak                int    // of its leases, but at most a batch above their present number
+	rising              uint64 // the acks that would outweigh the new peaks
+	failedAt, trimmedAt int64  // trims that make room for a new message do not count
+}
+
+func (q *queue) noteFailure(now int64) {
+	if q.trend.lacking < uint64(q.leased.Len())+LackingLeast+lackingSpare {
+		q.trend.lacking += acksPerFailure
+	}
+	q.trend.failedAt = now
+}
+
+// forgive forgets the failures if a pacing has outlasted them. The next ones may be those of other workers.
+func (t *trend) forgive(now int64) {
+	if now-t.failedAt > paceMillis/2 {
+		t.lacking = 0
+	}
+}
+
+func (q *queue) noteLease() {
+	t, leased := &q.trend, q.leased.Len()
+	if leased > t.peak {
+		t.rising = min(t.rising+acksPerFailure, lackingSpare)
+	}
+	t.peak = min(max(t.peak, leased), leased+api.MaxItems)
+}
+
+func (q *queue) noteAck(now int64) {
+	q.trend.lacking, q.trend.rising, q.ackedAt = less(q.trend.lacking, 1), less(q.trend.rising, 1), now
+}
+
+// Unfinished describes the messages of a queue that were tried or trimmed, and are not done.
+type Unfinished struct {
+	Queue string
+
+	Ready, Leased uint64
+	Tried         uint64 // memory of its leases and retries
+	Letters       uint64 // memory of the dead letters that it holds, also of those from other queues
+
+	// The memory that its retries and taken messages add to MessageMemory if they die.
+	RetriesAhead, TakenAhead uint64
+
+	Lacking uint64 // the acks that would outweigh its recent failures, beyond those that its leases may bring
+	Rises   bool   // its leases become more, and acks do not outweigh that
+	Fails   bool   // that is more than chance, or than the window of the brake allows
+
+	AckedAt, FailedAt, TrimmedAt int64 // on the lease clock; 0: never. A trim that waits counts as made now.
+
+	Slowed
+	Renewable bool // it is not paced, or half an interval and a second have passed since the last command.Pace
+}
+
+// Slowed says how a queue is kept from growing.
+type Slowed struct {
+	PacedMillis uint32 // the time between two tokens; 0: it is not paced
+	WaitsToTrim bool   // it is above its length limit
+}
+
+func (s *view) Slowed(queueID uint64) Slowed {
+	q, ok := s.queues.Get(queueID)
+	if !ok {
+		return Slowed{}
+	}
+	return s.slowed(q)
+}
+
+func (s *view) SlowedQueues() (all []HeldQueue) {
+	if !s.brake.on() && s.timers.count[timerPace] == 0 {
+		return nil
+	}
+	s.queues.Scan(func(id uint64, q *queue) bool {
+		if s.slowed(q) != (Slowed{}) {
+			all = append(all, HeldQueue{ID: id, Name: q.name, Cause: api.CauseMemory, Backlog: s.backlogOf(q)})
+		}
+		return true
+	})
+	return all
+}
+
+func (s *view) slowed(q *queue) Slowed {
+	slowed := Slowed{WaitsToTrim: s.waitsToTrim(q)}
+	if q.pace != nil {
+		slowed.PacedMillis = max(q.pace.every, s.brake.every)
+	}
+	return slowed
+}
+
+func (s *view) Unfinished(all []Unfinished) []Unfinished {
+	if !s.version.PacesFailures() {
+		return all
+	}
+	s.queues.Scan(func(_ uint64, q *queue) bool {
+		if q.messageCount() > 0 || q.pace != nil || q.trend.lacking > 0 || q.trend.trimmedAt != 0 {
+			all = append(all, s.unfinishedOf(q))
+		}
+		return true
+	})
+	return all
+}
+
+func (s *view) unfinishedOf(q *queue) Unfinished {
+	u := Unfinished{Queue: q.name, Ready: q.ready(), Leased: uint64(q.leased.Len()), Slowed: s.slowed(q),
+		Rises: q.trend.rising > 0, AckedAt: q.ackedAt, FailedAt: q.trend.failedAt, TrimmedAt: q.trend.trimmedAt}
+	if u.WaitsToTrim {
+		u.TrimmedAt = s.clock.LeaseMillis
+	}
+	u.Renewable = q.pace == nil || q.pace.until-s.clock.LeaseMillis <= lastsFor(q.pace.every)-int64(max(brakeLookMillis, q.pace.every/2))
+	size := s.ownBacklog(q)
+	u.Tried = q.triedCount()*messageBytes + uint64(q.takes.Len())*takeBytes
+	switch {
+	case q.source != 0 && !s.version.PacksPages(): // unpacked letters hardly grow, and are not paced
+		return Unfinished{Letters: size.Memory}
+	case q.source != 0 || q.forwarded > 0:
+		u.Letters = less(size.Memory, u.Tried)
+	default:
+		u.Letters = size.Dead.Memory
+		u.Tried += less(uint64(q.history.memory), s.usable(q.memoryCounted.saved).histories)
+	}
+	u.RetriesAhead, u.TakenAhead = s.unpackedLetters(uint64(q.history.retried)), s.unpackedLetters(q.taken)
+	// A message that fails again and again, or whose letter is deleted, leaves nothing that could fill the memory.
+	kept := uint64(q.history.retried) + uint64(q.parked.Len())
+	if letters, ok := s.queues.Get(q.deadLetter); ok {
+		kept += letters.messageCount()
+	}
+	if q.options.forwards() {
+		kept += q.dead
+	}
+	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*kept) // a worker may reject at once, and ack in batches
+	u.Fails = u.Lacking > LackingLeast || (s.hasWindow(q) && u.Lacking >= acksPerFailure*uint64(s.brake.window))
+	return u
+}
+
+// unpackedLetters returns what so many leases or retries of one queue add to MessageMemory as dead letters.
+func (s *view) unpackedLetters(n uint64) uint64 {
+	if !s.version.PacksPages() {
+		return n * deathBytes
+	}
+	return min(n, pages.PackFrom) * (deathBytes + triedBytes)
+}
