@@ -207,6 +207,9 @@ func (l *load) size() {
 		l.Jobs += step
 	}
 	l.Forgotten = overfull
+	if l.DefaultLimit && (l.Protocol == "sqs" || l.Nodes > 1) { // a smaller node would collect garbage without a pause
+		l.MiB = max(l.MiB, 160)
+	}
 }
 
 // percent returns a part of --memory-limit, in bytes.

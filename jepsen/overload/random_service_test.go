@@ -228,7 +228,7 @@ func (v *service) changeQueues(change client.OptionsChange) error {
 	var all errgroup.Group
 	all.SetLimit(parallelMax)
 	for _, queue := range v.queues {
-		all.Go(func() error { return v.admin.ChangeQueueOptions(v.ctx, queue, change) })
+		all.Go(func() error { return v.admin.ChangeQueue(v.ctx, queue, client.QueueChange{OptionsChange: change}) })
 	}
 	return all.Wait()
 }
