@@ -14,7 +14,7 @@ import (
 // This file puts the causes that the state machine has found into the sentences of an explanation (explain.go).
 
 // reasonsOf returns the reasons in the state, most important first.
-func reasonsOf(s fsm.View, x fsm.Explanation) (reasons []transport.ExplainReason) {
+func reasonsOf(s fsm.View, x fsm.Explanation, slowed fsm.Slowed) (reasons []transport.ExplainReason) {
 	for i := range x.Reasons {
 		y := &x.Reasons[i]
 		// For a cause that concerns one consumer or message, the switch replaces Name by the ID of that.
@@ -26,6 +26,10 @@ func reasonsOf(s fsm.View, x fsm.Explanation) (reasons []transport.ExplainReason
 			}
 		case api.ExplainUnreadable, api.ExplainTooLarge, api.ExplainSendMemory, api.ExplainAbandoned:
 			r.Name = fmt.Sprintf("%d-%d-%d", y.ID.Group, y.ID.Index, y.ID.Position)
+		}
+		if y.Kind == api.ExplainReadyLimit && slowed.WaitsToTrim {
+			r.Text = fmt.Sprintf("the queue is above its limit --%s with %s%s. The trim waits, because dead letters fill the memory: %s",
+				y.Limit.Name, y.Limit.UsedText(), y.Note, trimText)
 		}
 		if y.AtLeast { // the texts of such causes begin with their count
 			r.Text = "at least " + r.Text
@@ -55,7 +59,7 @@ func reasonText(y *fsm.ExplainedCause) string {
 		}
 		return "the dispatch rate of the queue is reached"
 	case api.ExplainPaced:
-		return "the queue " + pacedText(uint32(y.Of))
+		return "the queue is paced, because failed and unacked messages fill the memory: " + pacedText(uint32(y.Of))
 	case api.ExplainFull, api.ExplainReadyLimit:
 		return fmt.Sprintf("the queue is at its limit --%s with %s%s, and %s", y.Limit.Name, y.Limit.UsedText(), y.Note, y.Limit.Effect())
 	case api.ExplainLimit:

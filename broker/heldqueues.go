@@ -28,7 +28,7 @@ import (
 // hold the same queue, unless only this one is low on disk (relieve.go).
 
 const (
-	heldListed  = 10  // queues of a shard in the status
+	heldListed  = 10  // queues of a shard in the status, beside one for each kind of slowed queues
 	heldMetrics = 100 // queues of a shard with ferry_queue_held
 	sourcesMax  = 64  // bindings of one queue that the search for its siblings follows
 
@@ -45,32 +45,44 @@ func largestHeld(sh *shard, prefix string, most int) []dispatch.HeldQueue {
 	disk, memory := sh.dispatcher.Rooms()
 	sh.group.View(func(s fsm.View) {
 		all = slices.DeleteFunc(all, func(h dispatch.HeldQueue) bool {
+			if h.Slowed != (fsm.Slowed{}) {
+				return !strings.HasPrefix(h.Name, prefix)
+			}
 			now := s.Backlog(h.ID)
 			keepsIDs := h.ForIDs && now.IDs > h.Backlog.IDs/8*7
 			onDisk, inMemory := backlogUses(now, disk, memory)
-			return (!onDisk.High() && !inMemory.High() && !keepsIDs && now.LeakOf == 0 && s.Slowed(h.ID) == fsm.Slowed{}) || !strings.HasPrefix(h.Name, prefix)
+			return (!onDisk.High() && !inMemory.High() && !keepsIDs && now.LeakOf == 0) || !strings.HasPrefix(h.Name, prefix)
 		})
 	})
 	return all[:min(len(all), most)]
 }
 
-// HeldQueues returns the largest held queues of a group, if this node leads it.
+// HeldQueues returns the largest held queues of a group, if this node leads it. The first paced queue stands for
+// all of them, and so does the first that waits to trim.
 func (b *Broker) HeldQueues(group uint32) (all []api.HeldQueue) {
-	if rep := b.replicas.get(group); rep != nil {
-		for _, h := range largestHeld(rep.shard, "", heldListed) {
-			r := readHeld(b.ctx, rep.shard, h)
-			detail := r.detail()
-			if r.noRoute != "" && r.version >= versionHidesRoute { // an explanation has this as a reason of its own
-				detail += " " + r.noRoute
-			}
-			all = append(all, api.HeldQueue{Name: h.Name, AMQPName: r.queue.AMQPName, Detail: detail, Remedies: r.remedies(), Cause: h.Cause})
-			if h.Backlog.LeakOf > 0 { // these are last, and one example is enough
-				break
-			}
-		}
-		all = withIDOwner(all, rep.shard)
+	rep := b.replicas.get(group)
+	if rep == nil {
+		return nil
 	}
-	return all
+	held := largestHeld(rep.shard, "", math.MaxInt)
+	left := map[string]int{"": heldListed, api.ExplainPaced: 1, api.ExplainReadyLimit: 1}
+	for _, h := range held {
+		kind := slowedKind(h)
+		if left[kind] == 0 {
+			continue
+		}
+		left[kind]--
+		if h.Backlog.LeakOf > 0 { // these are last, and one example is enough
+			left[kind] = 0
+		}
+		r := readHeld(b.ctx, rep.shard, h, held)
+		x := r.summary()
+		if r.noRoute != "" && r.version >= versionHidesRoute { // an explanation has this as a reason of its own
+			x.Detail += " " + r.noRoute
+		}
+		all = append(all, x)
+	}
+	return withIDOwner(all, rep.shard)
 }
 
 // hideHeld replaces the held queues on which the user has no right by one without a name or figures.
@@ -81,13 +93,14 @@ func (r rights) hideHeld(c *transport.ClusterInfo) {
 			g.Held[j].Detail = r.hideRoute(h.Detail)
 		}
 		if first := slices.IndexFunc(g.Held, isHidden); first >= 0 {
-			hidden := api.HeldQueue{Name: hiddenName, Cause: g.Held[first].Cause}
+			hidden := api.HeldQueue{Name: hiddenName, Cause: g.Held[first].Cause, Slowed: g.Held[first].Slowed}
 			c.Groups[i].Held = append(slices.DeleteFunc(g.Held, isHidden), hidden)
 		}
 	}
 }
 
 // heldReasons returns why the publishers of a queue wait: it is held, or a queue that gets the same messages is.
+// A queue that is only slowed gets the first reason too, for its remedies.
 func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transport.ExplainReason) {
 	all := largestHeld(sh, "", math.MaxInt)
 	if len(all) == 0 {
@@ -96,7 +109,7 @@ func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transp
 	sh.group.View(func(s fsm.View) {
 		own := sourcesOf(s, queue)
 		for _, h := range all[:min(len(all), heldListed)] {
-			if h.Name != queue && slices.ContainsFunc(sourcesOf(s, h.Name), func(x source) bool { return slices.Contains(own, x) }) {
+			if h.Name != queue && !h.OnlySlowed && slices.ContainsFunc(sourcesOf(s, h.Name), func(x source) bool { return slices.Contains(own, x) }) {
 				advice := "consume that queue, or give it a length limit"
 				if s.Backlog(h.ID).MostlyDead(h.Cause) {
 					advice = "most of that queue is dead letters, and ferry explain prints its remedies"
@@ -110,9 +123,9 @@ func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transp
 		if h.Name != queue {
 			continue
 		}
-		r := readHeld(ctx, sh, h)
-		lines := []string{"the queue is held, so its publishers wait", r.detail()}
-		for _, way := range r.remedies() {
+		x := readHeld(ctx, sh, h, all).summary()
+		lines := []string{x.Title("the queue"), x.Detail}
+		for _, way := range x.Remedies {
 			lines = append(lines, way.Lines()...)
 		}
 		reasons = slices.Insert(reasons, 0, transport.ExplainReason{Kind: api.ExplainHeld, Text: strings.Join(lines, loopLine)})
@@ -193,19 +206,27 @@ type heldReport struct {
 	version       command.Version
 	manyIDs       bool   // see purgedPart
 	mostlyLetters bool   // its dead letters take more room than its messages
-	pacedMillis   uint32 // see fsm.Slowed
+	others        uint32 // see api.HeldQueue
 }
 
-func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue) *heldReport {
-	r := &heldReport{HeldQueue: h}
+func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue, all []dispatch.HeldQueue) *heldReport {
+	r := &heldReport{HeldQueue: h, others: slowedLike(h, all)}
 	sh.group.View(func(s fsm.View) {
 		r.letterReport, r.version = readLetters(s, sh, h.Name), s.Version()
 		r.manyIDs = hasManyOfTheIDs(s, &r.queue)
 		r.mostlyLetters = s.Backlog(h.ID).MostlyDead(h.Cause)
-		r.pacedMillis = s.Slowed(h.ID).PacedMillis
 	})
 	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
 	return r
+}
+
+func (r *heldReport) summary() api.HeldQueue {
+	x := api.HeldQueue{Name: r.Name, AMQPName: r.queue.AMQPName, Detail: r.detail() + r.slowedDetail(), Remedies: r.remedies(),
+		Slowed: slowedKind(r.HeldQueue), Others: r.others}
+	if !r.OnlySlowed {
+		x.Cause = r.Cause
+	}
+	return x
 }
 
 func messagesIn(q *api.QueueInfo) uint64 {
@@ -222,7 +243,7 @@ func (r *heldReport) resource() (name, more string) {
 
 func (r *heldReport) detail() string {
 	if r.ForIDs {
-		return "Its " + api.Count(r.queue.DedupIDs, "deduplication ID") + " are too many for the memory that is left." + r.pacedDetail()
+		return "Its " + api.Count(r.queue.DedupIDs, "deduplication ID") + " are too many for the memory that is left."
 	}
 	resource, _ := r.resource()
 	if n := r.Backlog.LeakOf; n > 0 {
@@ -232,15 +253,19 @@ func (r *heldReport) detail() string {
 	if r.queue.Polled {
 		consumers += ", and clients poll it"
 	}
-	return fmt.Sprintf("It is too large for the %s that is left. It has %s (%s), %s (%s) and %s.", resource,
+	size := fmt.Sprintf("It has %s (%s), %s (%s) and %s.",
 		api.Count(messagesIn(&r.queue), "message"), bytesize.Bytes(r.queue.Bytes).Rounded(),
-		api.Count(messagesIn(&r.letters), "dead letter"), bytesize.Bytes(r.letters.Bytes).Rounded(), consumers) + r.pacedDetail()
+		api.Count(messagesIn(&r.letters), "dead letter"), bytesize.Bytes(r.letters.Bytes).Rounded(), consumers)
+	if r.OnlySlowed {
+		return size
+	}
+	return "It is too large for the " + resource + " that is left. " + size
 }
 
 // remedies returns the ways to free the publishers. It offers a loss only where that has this effect.
 func (r *heldReport) remedies() (all []api.Remedy) {
-	if r.pacedMillis != 0 {
-		return r.pacedRemedies()
+	if r.PacedMillis != 0 || slowedKind(r.HeldQueue) != "" {
+		return r.slowedRemedies()
 	}
 	if r.ForIDs {
 		return r.idRemedies()

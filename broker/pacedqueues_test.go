@@ -155,7 +155,7 @@ func TestTheAdviceForAPacedQueueListsItsDeadLettersOnce(t *testing.T) {
 	var forwarded heldReport
 	forwarded.queue.DeadLetterTarget = "failed"
 	for _, r := range []heldReport{kept, forwarded} {
-		r.Name, r.queue.Name, r.pacedMillis = "q", "q", 100
+		r.Name, r.queue.Name, r.PacedMillis = "q", "q", 100
 		advice := fmt.Sprint(r.remedies())
 		assert.Equal(t, 1, strings.Count(advice, "ferry dlq list q"), advice)
 	}

@@ -132,6 +132,9 @@ func samples(t testing.TB) []sample {
 		of("queryreply-cluster", OpQueryReply, 19, QueryReply{Index: 1003, Stale: true, Unapplied: 12, Body: ClusterInfo{ClusterID: sampleCluster, Node: "node-1",
 			Groups: []GroupStatus{{Leader: "node-2", Term: 7, CommitIndex: 1003, AppliedIndex: 1003, Digest: "00ff", Members: []MemberInfo{
 				{Node: "node-2", ServerID: "node-2-0badcafe", Addr: "10.0.0.2:7700", ClientAddr: "127.0.0.1:7701", Voter: true, Leader: true, Healthy: true, LastIndex: 1003, LastContactMs: -1}}}}}.AppendTo(nil)}),
+		of("queryreply-cluster-held", OpQueryReply, 19, QueryReply{Index: 1003, Body: ClusterInfo{ClusterID: sampleCluster, Node: "node-1",
+			Groups: []GroupStatus{{Leader: "node-1", Held: []api.HeldQueue{{Name: "jobs", Detail: "It is paced.", Cause: api.CauseMemory,
+				Remedies: []api.Remedy{{Text: "Repair its workers."}}, Slowed: api.ExplainPaced, Others: 999}}}}}.AppendTo(nil)}),
 		of("peerhello", OpPeerHello, 0, PeerHello{Node: "node-1", ServerID: "node-1-deadbeef", Boot: 1 << 63, ClientAddr: "127.0.0.1:7700", PeerAddr: "10.0.0.1:7700", WallMs: 1767225600000, HasState: true, Build: "1.0.0"}),
 		of("peerclock", OpPeerClock, 0, PeerClock{WallMs: 1767225600000}),
 		of("peersubmit", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 2, Commands: []byte{0xc4, 2, 6, 1, 0xc4, 1, 9}}),

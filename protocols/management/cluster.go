@@ -112,6 +112,9 @@ func alarmsOf(g client.GroupInfo) (memory, disk bool) {
 	memory = slices.Contains(g.Alarms, api.ExplainMemory) || slices.Contains(g.Alarms, api.ExplainBacklog)
 	disk = slices.Contains(g.Alarms, api.ExplainDisk)
 	for _, h := range g.Held {
+		if !h.PublishersWait() {
+			continue
+		}
 		// A leader of release 0.7.0 names the cause only in the text.
 		if h.Cause == api.CauseMemory || (h.Cause == api.CauseNone && strings.Contains(h.Detail, "memory")) {
 			memory = true

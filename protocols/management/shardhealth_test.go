@@ -27,3 +27,10 @@ func TestAHeldQueueIsAnAlarmForItsCause(t *testing.T) {
 		}
 	}
 }
+
+func TestPacedQueuesAreAnAlarmOnlyIfPublishersWait(t *testing.T) {
+	for cause, want := range map[api.Cause]bool{api.CauseNone: false, api.CauseMemory: true} {
+		memory, disk := alarmsOf(client.GroupInfo{Held: []api.HeldQueue{{Slowed: api.ExplainPaced, Cause: cause, Detail: "It is paced to save memory."}}})
+		require.Equal(t, []bool{want, false}, []bool{memory, disk})
+	}
+}

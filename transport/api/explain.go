@@ -55,7 +55,7 @@ const (
 	ExplainBound             = "bound"            // of an empty queue: a binding through which it gets messages
 	ExplainScheduleStopped   = "schedule_stopped" // the owner of a schedule of the queue lacks a right
 	ExplainScheduleRefused   = "schedule_refused" // the queue has refused the message of a schedule
-	ExplainHeld              = "queue_held"       // publishers wait, because the queue is too large; further lines of the text have the remedies
+	ExplainHeld              = "queue_held"       // the queue is too large, is paced, or waits to trim; further lines of the text have the remedies
 	ExplainSiblingHeld       = "sibling_held"     // a held queue gets messages from the same topic or exchange
 	ExplainNoLeader          = "no_leader"
 	ExplainNoQuorum          = "no_quorum"

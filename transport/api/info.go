@@ -215,7 +215,8 @@ type NodeWarning struct {
 }
 
 // HeldQueue is a queue whose publishers had to wait in the last minute, because it is too large for the free
-// disk space or memory. One with only the Name HiddenName stands for all on which the user has no right.
+// disk space or memory, or a queue that is Slowed. One with the Name HiddenName stands for all on which the user
+// has no right.
 type HeldQueue struct {
 	Name     string
 	AMQPName string   // as in QueueInfo
@@ -224,8 +225,34 @@ type HeldQueue struct {
 
 	// Added later:
 
-	Cause Cause // CauseDisk or CauseMemory; CauseNone from release 0.7.0
+	Cause Cause // CauseDisk or CauseMemory; CauseNone from release 0.7.0, and see PublishersWait
 	Topic bool  // Name is a topic, whose deduplication IDs have raised the memory alarm
+
+	Slowed string // ExplainPaced if it is paced, ExplainReadyLimit if its length limit waits to trim it, or ""
+	Others uint32 // further queues of its shard that are slowed in the same way, and are not listed
+}
+
+// PublishersWait reports whether the queue is held, and not only slowed.
+func (h HeldQueue) PublishersWait() bool { return h.Slowed == "" || h.Cause != CauseNone }
+
+// Title returns the problem and its cause in one line, without a full stop. queue is its subject, such as "queue jobs".
+func (h HeldQueue) Title(queue string) (title string) {
+	verb := " is"
+	if h.Others > 0 {
+		queue, verb = queue+" and "+Count(h.Others, "other"), " are"
+	}
+	switch h.Slowed {
+	case "":
+		return queue + " is held, so its publishers wait"
+	case ExplainReadyLimit:
+		title = "the length limit of " + queue + " waits, because dead letters fill the memory"
+	default:
+		title = queue + verb + " paced, because failed and unacked messages fill the memory"
+	}
+	if h.PublishersWait() {
+		title += ", and publishers wait"
+	}
+	return title
 }
 
 // Remedy is one way to solve a problem.

@@ -344,8 +344,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.queue }} is too large, so its publishers wait: `ferry explain` prints the remedies"
-          description: "The queue is too large for the free disk space or memory, so its publishers wait. `ferry explain QUEUE` says whether it needs consumers or is mostly dead letters, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
+          summary: "{{ $labels.queue }} is held or slowed for lack of memory or disk space: `ferry explain` prints the remedies"
+          description: "The queue is too large for the free disk space or memory, so its publishers wait. Or failed, unacked and dead messages fill the memory, so it is paced or its length limit waits. `ferry explain QUEUE` says which, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
 
       - alert: FerryRequeueLoop
         expr: max by (job, group, queue) (ferry_queue_requeue_loop) == 1

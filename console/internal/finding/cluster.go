@@ -45,13 +45,22 @@ func OfCluster(c status.Cluster) (all []Finding) {
 
 var held = kind{api.ExplainHeld, "queues are held, so their publishers wait"}
 
-// heldQueues returns the held queues that the user may see, with the names that pages give them.
+var slowedBadges = map[string]string{api.ExplainPaced: "paced", api.ExplainReadyLimit: "trim waits"}
+
+// heldQueues returns the held and slowed queues that the user may see, with the names that pages give them.
 func heldQueues(c status.Cluster) (all []Finding) {
 	for _, g := range c.Groups {
 		for _, h := range g.Held {
 			if h.Name != api.HiddenName && !h.Topic {
 				f := about(status.Queue{QueueInfo: &client.QueueInfo{Name: h.Name, AMQPName: h.AMQPName}}, Blocked, held, 0)
-				f.Title, f.Detail, f.Remedies = f.subject+" is held, so its publishers wait", h.Detail, h.Remedies
+				f.Title, f.Detail, f.Remedies = h.Title(f.subject), h.Detail, h.Remedies
+				if h.Slowed != "" { // it stands for its equals already
+					title := h.Title("queue " + f.subject)
+					f.Title, f.kind, f.badge = strings.ToUpper(title[:1])+title[1:], kind{}, slowedBadges[h.Slowed]
+				}
+				if !h.PublishersWait() {
+					f.Harm = Degraded
+				}
 				all = append(all, f)
 			}
 		}
@@ -62,7 +71,7 @@ func heldQueues(c status.Cluster) (all []Finding) {
 // markHeld sets PublishersWait in the queues of a sample.
 func markHeld(s *Sample) {
 	for _, f := range heldQueues(s.Cluster) {
-		if q := status.Find(s.Queues, f.queue); q != nil {
+		if q := status.Find(s.Queues, f.queue); q != nil && f.Harm == Blocked {
 			q.PublishersWait = true
 		}
 	}

@@ -335,3 +335,15 @@ func TestAHeldQueueComesBeforeItsCauseAndMarksTheFlow(t *testing.T) {
 	require.Contains(t, all[1].Title, "A queue that you may not see is held")
 	require.Equal(t, "no consumer", all[2].Aside)
 }
+
+func TestSlowedQueuesHaveOneFindingForEachCause(t *testing.T) {
+	s := sampleOf(start, client.QueueInfo{Name: "a"}, client.QueueInfo{Name: "b"})
+	s.Cluster.Confirmed = true
+	s.Cluster.Groups = []client.GroupInfo{{Leader: "n1", Held: []api.HeldQueue{
+		{Name: "a", Slowed: api.ExplainPaced, Others: 999}, {Name: "b", Slowed: api.ExplainReadyLimit}}}}
+	all := Rank(find(t, new(Finder), nil, s))
+	require.Len(t, all, 2)
+	require.Equal(t, "Queue “a” and 999 others are paced, because failed and unacked messages fill the memory", all[0].Title)
+	require.Equal(t, "The length limit of queue “b” waits, because dead letters fill the memory", all[1].Title)
+	require.Equal(t, "paced", all[0].Badge(s.Queues[0]).Text)
+}

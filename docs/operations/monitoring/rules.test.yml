@@ -384,8 +384,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: ferry, group: "0", queue: reports}
             exp_annotations:
-              summary: "reports is too large, so its publishers wait: `ferry explain` prints the remedies"
-              description: &FerryQueueHeld "The queue is too large for the free disk space or memory, so its publishers wait. `ferry explain QUEUE` says whether it needs consumers or is mostly dead letters, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
+              summary: "reports is held or slowed for lack of memory or disk space: `ferry explain` prints the remedies"
+              description: &FerryQueueHeld "The queue is too large for the free disk space or memory, so its publishers wait. Or failed, unacked and dead messages fill the memory, so it is paced or its length limit waits. `ferry explain QUEUE` says which, and prints the commands that free it. See docs/guides/backpressure.md#held-queues"
       - {eval_time: 3m, alertname: FerryQueueHeld, exp_alerts: []}
 
   - name: limits of ready messages

@@ -286,12 +286,12 @@ const heldInFull = 3
 func heldProblems(s Shard) (all []Problem) {
 	for i, h := range s.Status.Held {
 		p := Problem{Severity: Degraded, Kind: api.ExplainHeld, Queue: h.Name, Detail: h.Detail, Remedies: h.Remedies,
-			Title: "queue " + vhost.Title(h.Name, h.AMQPName) + " is held, so its publishers wait"}
+			Title: h.Title("queue " + vhost.Title(h.Name, h.AMQPName))}
 		if h.Name == api.HiddenName {
-			p.Title, p.Remedy = "a queue that you may not see is held, so its publishers wait", "Ask an administrator, who sees its name."
+			p.Title, p.Remedy = h.Title("a queue that you may not see"), "Ask an administrator, who sees its name."
 		} else if h.Topic {
 			p.Queue, p.Title = "", "topic "+h.Name+" has too many deduplication IDs"
-		} else if i >= heldInFull {
+		} else if i >= heldInFull && h.Slowed == "" {
 			p.Remedies, p.Remedy, p.Command = nil, "This command prints its remedies.", remedy.Ferry("explain", h.Name)
 		}
 		all = append(all, p)

@@ -97,11 +97,17 @@ func nodesOf(info client.ClusterInfo) []view.TopNode {
 	return slices.SortedFunc(maps.Values(nodes), func(a, b view.TopNode) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// problemsOf returns the alarms of the leaders and their largest held queues, which explain why nothing is published.
+// problemsOf returns the alarms of the leaders and their held and slowed queues, which explain why little is done.
 func problemsOf(info client.ClusterInfo) (problems []string) {
 	for _, g := range info.Groups {
-		if len(g.Held) > 0 && !g.Held[0].Topic {
-			problems = append(problems, "Queue "+visible.Line(vhost.Title(g.Held[0].Name, g.Held[0].AMQPName))+" is held. See `ferry cluster status`.")
+		for i, h := range g.Held {
+			name := visible.Line(vhost.Title(h.Name, h.AMQPName))
+			if h.Slowed != "" {
+				title := h.Title("queue " + name)
+				problems = append(problems, strings.ToUpper(title[:1])+title[1:]+". See `ferry cluster status`.")
+			} else if i == 0 && !h.Topic {
+				problems = append(problems, "Queue "+name+" is held. See `ferry cluster status`.")
+			}
 		}
 		who := "The cluster"
 		if g.Shard != "" {

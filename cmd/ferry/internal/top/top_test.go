@@ -14,6 +14,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // queue returns a queue that has handled n messages, each at its second attempt.
@@ -179,4 +180,10 @@ func manyQueues(n int) Sample {
 		s.Queues = append(s.Queues, q)
 	}
 	return s
+}
+
+func TestPacedQueuesAreNamedBesideTheLargestHeldOne(t *testing.T) {
+	held := []api.HeldQueue{{Name: "large"}, {Name: "jobs", Slowed: api.ExplainPaced, Others: 999}}
+	problems := problemsOf(client.ClusterInfo{Groups: []client.GroupInfo{{Held: held}}})
+	require.Regexp(t, "Queue large is held.* Queue jobs and 999 others are paced, because", fmt.Sprint(problems))
 }
