@@ -96,7 +96,7 @@ func TestAQueueWithManyLeasesIsToldToAck(t *testing.T) {
 func TestLengthLimitsThatWaitHaveOneLine(t *testing.T) {
 	withManyQueues(t, 20, 1000, func(t *testing.T, s *takeStage, names []string) {
 		for _, name := range names {
-			err := s.near.ChangeQueueOptions(t.Context(), name, client.OptionsChange{SetRules: client.QueueRules{MaxReady: api.LimitOf(10)}})
+			err := s.near.ChangeQueue(t.Context(), name, client.QueueChange{OptionsChange: client.OptionsChange{SetRules: client.QueueRules{MaxReady: api.LimitOf(10)}}})
 			require.NoError(t, err)
 		}
 		time.Sleep(10 * time.Second)
