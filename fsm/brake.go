@@ -62,18 +62,20 @@ func (s *view) atWindow(q *queue) bool {
 	return s.hasWindow(q) && q.leased.Len() >= int(s.brake.window)
 }
 
-// paceAtWindow paces a queue at its window, before the first delivery of a message.
-func (s *state) paceAtWindow(q *queue, m *message) {
+// stopsAtWindow paces a queue at its window, before the first delivery of a message. It reports whether that waits.
+func (s *state) stopsAtWindow(q *queue, m *message) bool {
 	if q.pace == nil && m.attempts == 0 && s.atWindow(q) {
 		q.pace = &pace{every: brakeLookMillis, until: s.clock.LeaseMillis}
 		s.timers.move(timerPace, q.id, &q.pace.due, s.clock.LeaseMillis+brakeLookMillis)
 	}
+	return q.awaitsPace(m)
 }
 
 // hasTurn reports whether a paced queue gets a token for the interval that ends now. Its turn comes once in b.every.
-func (b *brake) hasTurn(q *queue) bool {
-	const spread = 2654435761 // a large prime, so that queues with near IDs have distant turns
-	return !b.on() || (uint64(q.pace.due)+q.id*spread)%uint64(b.every) < uint64(q.pace.every)
+func (b *brake) hasTurn(q *queue, now int64) bool {
+	const spread = 2654435761                        // a large prime, so that queues with near IDs have distant turns
+	lasted := int64(q.pace.every) + now - q.pace.due // the entry may be late
+	return !b.on() || (uint64(now)+q.id*spread)%uint64(b.every) < uint64(lasted)
 }
 
 // limitsTrims reports whether rule 3 applies to a queue. A limit that deletes its overflow frees memory.
@@ -82,11 +84,10 @@ func (s *view) limitsTrims(q *queue) bool { return s.brake.on() && !q.dropsDead(
 func (s *view) waitsToTrim(q *queue) bool { return s.limitsTrims(q) && q.overfull() }
 
 // forgetAcks is for the change to the first version with a brake. No older snapshot has ackedAt, so replicas differ.
+// It changes every queue, because work.changed must be the same on all of them.
 func (s *state) forgetAcks() {
 	for _, id := range s.queues.Keys() {
-		if q, _ := s.queues.Get(id); q.ackedAt != 0 {
-			s.queue(id).ackedAt = 0
-		}
+		s.queue(id).ackedAt = 0
 	}
 }
 

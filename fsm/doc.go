@@ -120,6 +120,8 @@
 //	breaker*.go, probe.go                      circuit breakers, and the messages that they let through
 //	throttle.go                                rate limits
 //	pace.go, deathsahead.go                    slow first deliveries while failures fill the memory
+//	brake.go                                   the same for all queues of a shard, and trims that wait
+//	unfinished.go                              the figures by which the leader paces and brakes
 //
 // The package is part of the server and no library for users: its names may change.
 package fsm

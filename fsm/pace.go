@@ -76,7 +76,7 @@ func (s *state) endInterval(q *queue) bool {
 		s.endPace(q)
 		q.trend.forgive(now)
 	} else {
-		if s.brake.hasTurn(q) {
+		if s.brake.hasTurn(q, now) {
 			p.tokens = max(p.tokens, 1)
 		}
 		s.timers.move(timerPace, q.id, &p.due, now+int64(p.every))

@@ -214,6 +214,12 @@ var testsOfUsers = []namedTest{
 	{"deletion in a shared turn", TestOperatorsFindTheMessagesOfATenantThatSharesATurn},
 	{"packed letters", packLetters},
 	{"closing workers", closeDuringJobs},
+	{"window of takes", TestABrakeGivesTakesAWindow},
+	{"window of consumers", TestABrakeGivesConsumersAWindowUntilTheyAck},
+	{"recent acks", TestOnlyARecentAckLiftsTheWindow},
+	{"turns of paced queues", TestPacedQueuesGetTheirTokensInTurn},
+	{"trims that wait", TestALoweredLimitWaitsForTheEndOfTheBrake},
+	{"trims that go on", TestRoutineTrimsAndDeletingLimitsNeverWait},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -239,6 +245,9 @@ var testsOfUpgrades = []namedTest{
 	{"reserve of takes", TestQueuesWithFewTakesShareAReserve},
 	{"ack after a nack", TestAckAfterANackRemovesOnlyAMessageTakenThroughSQS},
 	{"first results", TestTiedSessionKeepsItsFirstResult},
+	{"refused brakes", TestABrakeNeedsVersion10AndItsFigures},
+	{"acks before the brake", TestAcksBeforeVersion10CountOnNoReplica},
+	{"ends of pacings", TestFewPacingsEndInOneEntryFromVersion10On},
 }
 
 // recordTests runs tests, and records the entries of their drivers. It raises each driver to the
