@@ -173,6 +173,7 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 	}
 	line("command "+kinds[command.KindProcessEnded], c.kinds[command.KindProcessEnded], min(1, seenMin))
 	line("command "+kinds[command.KindPace], c.kinds[command.KindPace], min(1, seenMin))
+	line("command "+kinds[command.KindBrake], c.kinds[command.KindBrake], min(1, seenMin))
 	for code := api.CodeOK; code <= api.CodeRefused; code++ {
 		name, events := codes[code]
 		ending, ends := answerCodes[code]

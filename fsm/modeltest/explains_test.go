@@ -73,7 +73,7 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 		vacant = q.setAside()[0]
 	}
 	all.add(!q.hasToken() && (q.readyWithoutReservation() > 0 || vacant != nil), fsm.ExplainedCause{Kind: api.ExplainRate})
-	all.add(q.pace.due != 0 && q.readyWithoutReservation() > 0, fsm.ExplainedCause{Kind: api.ExplainPaced, Of: uint64(q.pace.every)})
+	all.add(q.pace.due != 0 && q.readyWithoutReservation() > 0, fsm.ExplainedCause{Kind: api.ExplainPaced, Of: max(uint64(q.pace.every), uint64(m.brake.EveryMillis))})
 	q.orderCauses(&all)
 	_, successors := q.countJobs()
 	all.some(api.ExplainScheduled, q.count(scheduled)-successors)

@@ -61,6 +61,7 @@ type generator struct {
 	ordered   bool   // with crashes: that queue waits for its retries
 	outage    bool   // most are from outageCommand
 	letters   bool   // many are from letterCommand
+	brakes    bool   // many are brakes
 	reordered bool   // this entry has changed the order of deliveries of groups
 }
 
@@ -165,6 +166,12 @@ func (g *generator) again(t *rapid.T, c Command) Command {
 func (g *generator) newCommand(t *rapid.T) Command {
 	if g.m.version >= 8 && percent(t, "pace") == 50 {
 		return g.pace(t)
+	}
+	if g.brakes && percent(t, "about the brake") < 12 {
+		return choose(t, "slowed by", g.brake, g.brake, g.brake, g.pace)(t)
+	}
+	if g.m.version >= 10 && percent(t, "brake") == 50 {
+		return g.brake(t)
 	}
 	if g.outage && percent(t, "about the outage") < 97 {
 		return g.outageCommand(t)

@@ -144,7 +144,7 @@ func (m *Model) assign(c *consumer, msg *message, e fsm.Effect) error {
 		return err
 	}
 	c.untaken = append(c.untaken, msg.size())
-	c.queue.acked++
+	m.noteAck(c.queue)
 	c.queue.remove(msg)
 	m.answerRequest(msg, api.CodeOK)
 	m.rotate(c)

@@ -63,7 +63,7 @@ func (m *Model) begin(index uint64, clock command.Clock) {
 	m.endedSessions, m.deadByTime, m.commandsDone = nil, map[*queue][]*message{}, false
 	m.evictions, m.evictionsLossy, m.shortfalls, m.work = 0, 0, nil, work{}
 	for _, q := range m.queues {
-		q.hasShortfall = false
+		q.hasShortfall, q.arrived = false, 0
 	}
 	if m.version < 2 || clock.WallMillis == 0 || clock.WallMillis > m.clock.WallMillis-5000 {
 		clock.WallMillis = max(m.clock.WallMillis, clock.WallMillis)
@@ -79,6 +79,7 @@ func (m *Model) begin(index uint64, clock command.Clock) {
 // discarded messages and the deliveries.
 func (m *Model) finishEntry(effects []fsm.Effect, look Look) {
 	m.commandsDone = true
+	m.expireBrake()
 	m.runLeaseTimers()
 	m.runTimers(false)
 	m.runTimers(true)
@@ -140,6 +141,8 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		return m.endProcess(x.Process)
 	case *command.Pace:
 		return m.setPace(x)
+	case *command.Brake:
+		return m.setBrake(x)
 	case *command.Open:
 		return m.open(x)
 	case *command.Attach:

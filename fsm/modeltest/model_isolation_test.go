@@ -49,7 +49,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 		switch msg := m.preferTakenGroup(q, q.nextMessage()); {
 		case msg == nil, len(q.available) == 0, m.hasExpired(msg), q.awaitsPace(msg):
 		case !q.mustIsolate(msg):
-			if c := q.nextConsumer(msg); c != nil {
+			if c := q.nextConsumer(msg); c != nil && !m.stopsAtWindow(q, msg) {
 				if c.isTake() && m.version >= 4 {
 					q.taking = msg.subqueue
 				}

@@ -293,6 +293,7 @@ func (m *Model) newMessage(q *queue, d Draft, id api.MessageID) *message {
 	wait, forWall := d.wait(m.clock.WallMillis)
 	m.setTimes(msg, wait, forWall, ttlOf(q.settings, d), 0)
 	m.arrived++
+	q.arrived++
 	return msg
 }
 

@@ -255,7 +255,7 @@ func (m *Model) endLease(msg *message, e ending) {
 func (m *Model) moveMessage(q *queue, msg *message, e ending) {
 	switch {
 	case e.destination == done:
-		q.acked++
+		m.noteAck(q)
 		q.freed = amount{q.freed.messages + 1, q.freed.bytes + msg.size()}
 		q.remove(msg)
 		m.answerRequest(msg, api.CodeOK)

@@ -155,7 +155,7 @@ func (m *Model) lateAcked(it api.SettleItem) (*queue, *message) {
 
 func (m *Model) ackLate(q *queue, msg *message) {
 	m.closeBreakers(q, nil, msg)
-	q.acked++
+	m.noteAck(q)
 	m.takeAway(q, msg)
 	m.answerRequest(msg, api.CodeOK)
 }

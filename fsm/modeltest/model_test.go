@@ -33,6 +33,7 @@ type Model struct {
 	schedules  []*schedule
 	lastStored api.MessageID // the last message that a queue got
 	drops      dropCounts    // since the beginning, or since version 4
+	brake      brake
 
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order
@@ -159,6 +160,8 @@ type queue struct {
 	requeuedTokens   []uint64 // tokens of leases that an operator ended
 	bucket           bucket
 	pace             pace
+	ackedAt          int64 // lease clock; 0: not since version 10
+	arrived          int   // messages stored in this entry, less those that were trimmed for them
 	window           dedupWindow
 	subscription     *subscription // nil for a plain queue
 	hasShortfall     bool          // an eviction shortfall was found in this entry

@@ -29,15 +29,17 @@ func (m *Model) setPace(x *command.Pace) Outcome {
 	return answer(api.CodeOK)
 }
 
-func (q *queue) endInterval(now int64) {
-	if now >= q.pace.until {
+// endInterval gives a token or ends the pacing. The model has too few queues to reach the limit of ends in an entry.
+func (m *Model) endInterval(q *queue) {
+	now := m.clock.LeaseMillis
+	if now >= q.pace.until && !m.atWindow(q) {
 		q.pace = pace{}
 		return
 	}
-	q.pace.due = now + q.pace.every
-	if q.pace.spent == q.acked {
+	if q.pace.spent == q.acked && m.hasTurn(q) {
 		q.pace.spent--
 	}
+	q.pace.due = now + q.pace.every
 }
 
 func (q *queue) awaitsPace(msg *message) bool {

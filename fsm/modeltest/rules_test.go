@@ -228,6 +228,10 @@ func (m *Model) trim(q *queue, deliver func(*queue)) {
 	}
 	before := m.work.trimmed
 	for ; q.overfull() && m.work.trimmed < m.bounds.Evictions+m.arrived; m.work.trimmed++ {
+		if q.arrived == 0 && m.limitsTrims(q) {
+			break
+		}
+		q.arrived = max(0, q.arrived-1)
 		q.overflowed++
 		m.deadLetter(q, q.messages[slices.IndexFunc(q.messages, (*message).isLimited)], api.DeathOverflow, "")
 		if m.commandsDone { // the order is not the machine's choice

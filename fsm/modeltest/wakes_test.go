@@ -50,6 +50,9 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 	if len(m.discarded) > 0 {
 		due = max(1, m.clock.LeaseMillis)
 	}
+	if m.brake.on() {
+		due = earlier(due, m.clock.LeaseMillis+1000)
+	}
 	for _, x := range m.sessions {
 		if !x.attached() {
 			due = earlier(due, x.idleEnd)
@@ -95,7 +98,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 		await(q.reservation.until)
 		await(q.pace.due)
 		due = earlier(due, q.lifetime.endsAt)
-		if q.overfull() {
+		if q.overfull() && !m.limitsTrims(q) {
 			due = max(1, m.clock.LeaseMillis)
 		}
 	}
