@@ -90,3 +90,18 @@ func TestAnAlarmStopsOnlyTheLettersThatWouldBeUnpacked(t *testing.T) {
 		}
 	}
 }
+
+func TestAFewLettersReturnToAHeldQueue(t *testing.T) {
+	packedTest(t, 20, func(t *testing.T, s *takeStage) {
+		var err error
+		for i := 0; err == nil; i++ {
+			_, err = s.near.Publish(t.Context(), "to", client.Message{GroupKey: strconv.Itoa(i)})
+		}
+		require.ErrorContains(t, err, "queue to is held")
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_, err = s.far.Redrive(ctx, client.RedriveOptions{From: "jobs.dlq", To: "to", Limit: 1})
+		require.NoError(t, err)
+		require.EqualValues(t, packedLetters-1, s.readyIn("jobs.dlq"))
+	})
+}
