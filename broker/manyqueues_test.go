@@ -1,0 +1,132 @@
+package broker
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	smallQueues, smallBacklog = 100, 300
+	smallQueuesLimit          = 4 << 20 // their jobs fit, and half of their dead letters
+)
+
+// withSmallQueues runs a test with a backlog in each of many queues.
+func withSmallQueues(t *testing.T, version command.Version, test func(t *testing.T, s *takeStage, queues []string)) {
+	if testing.Short() {
+		t.Skip("long")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &takeStage{stage: newStage(t, version, func(o *Options) { o.BacklogLimit = smallQueuesLimit })}
+		s.near, s.far = s.dial(s.a), s.dial(s.b)
+		s.declare("neighbour", client.QueueSettings{}, client.QueueOptions{})
+		var queues []string
+		for i := range smallQueues {
+			queues = append(queues, fmt.Sprint("q", i))
+			s.declare(queues[i], client.QueueSettings{FailureLimit: 2, Retry: client.RetryPolicy{Kind: client.RetryFixed, Base: 20 * time.Second}}, client.QueueOptions{})
+			_, err := s.near.PublishBatch(t.Context(), queues[i], make([]client.Message, smallBacklog))
+			require.NoError(t, err)
+		}
+		test(t, s, queues)
+	})
+}
+
+// settleEach takes a batch from each queue, settles it, and returns the number of jobs. A nil settle keeps them.
+func (s *takeStage) settleEach(queues []string, batch int, settle func(client.Handle) client.Settlement) (jobs int) {
+	for _, queue := range queues {
+		taken, err := s.near.Take(s.t.Context(), queue, client.TakeOptions{Max: batch, Lease: 20 * time.Second})
+		require.NoError(s.t, err)
+		jobs += len(taken)
+		var items []client.Settlement
+		for i := 0; i < len(taken) && settle != nil; i++ {
+			items = append(items, settle(taken[i].Handle))
+		}
+		if items != nil {
+			_, err = s.near.Settle(s.t.Context(), items...)
+			require.NoError(s.t, err)
+		}
+		require.Empty(s.t, s.a.Alarms(0))
+	}
+	return jobs
+}
+
+func (s *takeStage) serveNeighbour(jobs int) {
+	_, err := s.near.PublishBatch(s.t.Context(), "neighbour", make([]client.Message, jobs))
+	require.NoError(s.t, err)
+	require.Equal(s.t, jobs, s.settleEach([]string{"neighbour"}, jobs, client.Handle.Ack))
+}
+
+func (s *takeStage) readyInAll(queues []string) (sum uint64) {
+	for _, queue := range queues {
+		sum += s.readyIn(queue)
+	}
+	return sum
+}
+
+func TestABadDeployOnManyQueuesStopsNoNeighbour(t *testing.T) {
+	for name, fail := range map[string]func(client.Handle) client.Settlement{
+		"nacks":   func(h client.Handle) client.Settlement { return h.Nack() },
+		"rejects": func(h client.Handle) client.Settlement { return h.Reject("") },
+		"silence": nil,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+				for range 12 {
+					s.serveNeighbour(100)
+					s.settleEach(queues, smallBacklog, fail)
+					time.Sleep(5 * time.Second)
+				}
+				require.NotZero(t, s.readyInAll(queues))
+				for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(2 * time.Second) {
+					s.settleEach(queues, smallBacklog, client.Handle.Ack)
+				}
+				require.Zero(t, s.readyInAll(queues))
+			})
+		})
+	}
+}
+
+func TestBelowTheVersionWithABrakeQueuesAreOnlyPaced(t *testing.T) {
+	withSmallQueues(t, 9, func(t *testing.T, s *takeStage, queues []string) {
+		for range 15 {
+			s.serveNeighbour(10)
+			s.settleEach(queues, 20, func(h client.Handle) client.Settlement { return h.Reject("") })
+		}
+		require.Contains(t, s.reasons(queues[0]), api.ExplainPaced)
+	})
+}
+
+func TestALoweredLimitWaitsUntilItsDeadLettersLeave(t *testing.T) {
+	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+		s.declare("full", client.QueueSettings{}, client.QueueOptions{MaxReady: new(uint64(10))})
+		limit := client.OptionsChange{SetRules: client.QueueRules{MaxReady: api.LimitOf(10)}}
+		for _, queue := range queues {
+			require.NoError(t, s.near.ChangeQueueOptions(t.Context(), queue, limit))
+		}
+		time.Sleep(time.Minute)
+		require.Empty(t, s.a.Alarms(0))
+		require.Greater(t, s.readyInAll(queues), uint64(10*smallQueues))
+		s.serveNeighbour(100)
+		_, err := s.near.PublishBatch(t.Context(), "full", make([]client.Message, 30))
+		require.NoError(t, err)
+		require.EqualValues(t, 10, s.readyIn("full"), "a routine trim does not wait")
+
+		for range 3 {
+			for _, queue := range queues {
+				_, err := s.near.PurgeQueue(t.Context(), queue+api.DeadLetterSuffix)
+				require.NoError(t, err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		require.EqualValues(t, 10*smallQueues, s.readyInAll(queues))
+		s.g.View(func(v fsm.View) { require.Empty(t, v.SlowedQueues()) })
+	})
+}
