@@ -220,3 +220,14 @@ func TestAHeapNearItsAlarmIsSampledSooner(t *testing.T) {
 	require.Equal(t, updateMin, s.Update(Usage{FreeDisk: plenty}), "the counts must be as new as the heap")
 	require.Equal(t, connections, b.Connections.Limit(), "the reserve for connections is not renewed sooner")
 }
+
+func TestABriefPeakLeavesNoAlarmInAHeapThatRestsBelowIt(t *testing.T) {
+	b := New(Options{Memory: 800})
+	require.True(t, b.NoteHeap(Heap{Live: 600, Limit: 800}))
+	for range easingSamples - 1 {
+		require.True(t, b.NoteHeap(Heap{Live: 580, Limit: 800}))
+		require.True(t, b.NoteHeap(Heap{Live: 580, Limit: 800, Early: true}))
+	}
+	require.False(t, b.NoteHeap(Heap{Live: 580, Limit: 800}))
+	require.True(t, b.NoteHeap(Heap{Live: 600, Limit: 800, Early: true}), "it begins without a wait")
+}

@@ -16,7 +16,7 @@ type heapMarks struct {
 	full     int64 // all shards refuse publishes
 	stopsAll int64 // the first mark at which all shards do: high for a single one, and otherwise full
 	withCopy int64 // all refuse them too, if the heap would reach this with a copy of the deduplication IDs
-	easing   int64 // each state lasts until the heap is so far below its mark, which a held backlog leaves
+	easing   int64 // each state ends at once when the heap is so far below its mark, see state
 	copies   int64 // blocked publishers leave this free below high, for the large messages that others publish
 }
 
@@ -57,6 +57,9 @@ const (
 	// restSamples is the number of regular samples of the heap that outlast a snapshot.
 	restSamples = 60
 
+	// easingSamples is the number of regular samples below a mark after which its state ends.
+	easingSamples = 4
+
 	// A replica is measured every updateMax, and more often if publishes could use up its room meanwhile.
 	updateMin   = 20 * time.Millisecond
 	updateShort = 100 * time.Millisecond // while the node is short of memory
@@ -94,8 +97,14 @@ type decision struct {
 	replicas    map[*Share]*replicaState
 }
 
+// state says whether the heap has reached a mark: it counts the regular samples for which that still lasts. So it does
+// not flicker, and a brief peak leaves no lasting alarm in a heap that rests just below the mark.
+type state int
+
+func (s state) on() bool { return s > 0 }
+
 type heapState struct {
-	short, high, full, withCopy bool // see heapMarks
+	short, high, full, withCopy state // see heapMarks
 	stopsAll                    bool
 
 	left    int64 // before the first alarm
@@ -142,7 +151,7 @@ func decide(last *decision, m measurements) *decision {
 	if m.heap != nil {
 		marks := heapMarksOf(m.heap.Limit, len(m.joined))
 		next.heap = m.heapAfter(last.heap, marks)
-		next.connections = m.connectionsAfter(last.connections, last.heap.high, marks)
+		next.connections = m.connectionsAfter(last.connections, last.heap.high.on(), marks)
 		for _, x := range m.joined {
 			r := *last.of(x.share)
 			r.fillsHeap = x.Messages + next.heap.left
@@ -165,7 +174,17 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 	}
 	withCopy := settled + IDsCopy(h.IDs)
 
-	reaches := func(was bool, size, mark int64) bool { return size >= mark || (was && size >= mark-marks.easing) }
+	reaches := func(was state, size, mark int64) state {
+		switch {
+		case size >= mark:
+			return easingSamples
+		case size < mark-marks.easing:
+			return 0
+		case h.Early:
+			return was
+		}
+		return max(0, was-1)
+	}
 	next := heapState{
 		short:    reaches(last.short, h.Live, marks.short),
 		high:     reaches(last.high, h.Live, marks.high),
@@ -177,7 +196,7 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 		steady:   updateShort,
 		rests:    rests,
 	}
-	next.stopsAll = next.full || next.withCopy || (next.high && m.alone())
+	next.stopsAll = next.full.on() || next.withCopy.on() || (next.high.on() && m.alone())
 	if !next.stopsAll {
 		next.steady = timeToFill(next.left, memoryFillRate)
 	}
@@ -239,12 +258,12 @@ func (m *measurements) memoryShortage(was Shortage, heap heapState) (is Shortage
 		bodiesMark = marks.bodiesEnd
 	}
 	large := own.Messages+own.Bodies >= m.equalShare(bodiesMark)
-	if m.left(bodiesMark, bodiesOf) <= 0 || heap.full || heap.withCopy || (heap.high && large) {
+	if m.left(bodiesMark, bodiesOf) <= 0 || heap.full.on() || heap.withCopy.on() || (heap.high.on() && large) {
 		is |= Memory
 	}
 
 	unused := limit - max(m.sum(withHistoriesOf), m.sum(bodiesOf))
-	if is != 0 || unused <= 0 || heap.high {
+	if is != 0 || unused <= 0 || heap.high.on() {
 		return is, updateShort, room
 	}
 	return is, timeToFill(unused, memoryFillRate), room

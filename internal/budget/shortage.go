@@ -104,7 +104,7 @@ func (s *Share) decided() *replicaState { return s.of.decision.Load().of(s) }
 func (b *Budget) HeapSteady() time.Duration { return b.decision.Load().heap.steady }
 
 // HeapHigh reports whether the live heap is near its limit.
-func (b *Budget) HeapHigh() bool { return b.decision.Load().heap.high }
+func (b *Budget) HeapHigh() bool { return b.decision.Load().heap.high.on() }
 
 // stored returns what all backlogs need on the disk.
 func (b *Budget) stored() (sum int64) {
