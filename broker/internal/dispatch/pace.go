@@ -42,7 +42,7 @@ type spare struct{ heap, backlog, reserve int64 }
 
 // lacks returns the memory by which the shard is short. It is not short at 0 or less.
 func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
-	var tried, letters, ahead, lacking uint64
+	var tried, letters, ahead, lacking, next uint64
 	trims := false
 	for i := range queues {
 		q := &queues[i]
@@ -53,7 +53,11 @@ func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
 		if within(q.FailedAt, now, recentMillis) {
 			lacking += q.Lacking
 		}
-		trims = trims || within(q.TrimmedAt, now, recentMillis)
+		trimmed := within(q.TrimmedAt, now, recentMillis)
+		if trimmed || q.Fails {
+			next += q.Ready * leaseBytes
+		}
+		trims = trims || trimmed
 	}
 	if lacking <= fsm.LackingLeast && !trims { // old dead letters slow nobody
 		letters = 0
@@ -61,8 +65,8 @@ func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
 	if int64(tried+letters) <= room.reserve {
 		return 0
 	}
-	// A snapshot copies no dead letters. Their margin is small, so a large queue is held before it is paced.
-	margin := min(int64(letters)/marginPart, 2*room.reserve)
+	// A queue without a backlog grows only by publishes. Its margin is small, so that it is held before it is paced.
+	margin := min(int64(letters)/marginPart, 2*room.reserve+int64(next))
 	return max(int64(tried)/marginPart+margin-room.heap, int64(ahead)+margin/marginPart-room.backlog)
 }
 
