@@ -25,7 +25,7 @@
 // relay.go the way back. route.go and failure.go handle a change of leader and a lost entry.
 // records.go limits the memory of deliveries that wait. groupcommit.go lets many clients share an entry.
 // window.go decides how many bytes are in flight. hold.go and alarm.go refuse messages when room is short.
-// pace.go slows a queue whose failures fill the memory.
+// pace.go slows the queues whose failures, leases or trims fill the memory.
 //
 // Goroutines:
 //

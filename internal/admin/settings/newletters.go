@@ -65,7 +65,7 @@ func (l *NewLetters) warningsFor(cluster *client.ClusterInfo) []string {
 		need, disk := l.sizeOn(u.Node, cluster.Groups)
 		if u.MemoryLimit > 0 && need > u.MemoryLimit/harmlessPart && u.MemoryBytes+need > u.MemoryLimit/messagesPart {
 			return []string{fmt.Sprintf("the new dead letters need up to %s of memory, and node %s already uses %s of %s. "+
-				"That can stop all publishers, or get the node killed. "+
+				"The limit may have to wait for memory. Below machine version 10, it can stop all publishers or get the node killed. "+
 				"Give the nodes more memory first, or lower the limit in steps, and handle the dead letters after each",
 				size(need), u.Node, size(u.MemoryBytes), size(u.MemoryLimit))}
 		}
