@@ -243,3 +243,21 @@ func TestABrakeEndsInANewCluster(t *testing.T) {
 	require.Empty(t, d.s.SlowedQueues())
 	require.EqualValues(t, 20, d.queue("q").Ready)
 }
+
+func TestOnlyTheTrimsOfANewLimitCountForTheBrake(t *testing.T) {
+	d := newDriver(t)
+	d.ok(&command.SetVersion{Version: command.VersionCurrent})
+	trimmed := func() bool { return d.s.Unfinished(nil)[0].TrimmedAt != 0 }
+	d.lease = 1000
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{Retry: api.RetryImmediate},
+		Options: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(10)}}})
+	d.publish("q", 20)
+	taken := d.ok(&command.Take{OpHeader: d.op(), Queue: "q", MaxMessages: 5, QueueLease: true})
+	d.publish("q", 5)
+	d.settleDelivered(taken, 5, api.ActionNack)
+	require.EqualValues(t, 15, d.queue("q.dlq").Ready)
+	require.False(t, trimmed())
+
+	d.ok(&command.QueueOptions{OpHeader: d.op(), Queue: "q", Change: api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(5)}}}})
+	require.True(t, trimmed())
+}

@@ -19,7 +19,8 @@ type trend struct {
 	lacking             uint64 // the acks that would outweigh the failures
 	peak                int    // of its leases, but at most a batch above their present number
 	rising              uint64 // the acks that would outweigh the new peaks
-	failedAt, trimmedAt int64  // trims that make room for a new message do not count
+	failedAt, trimmedAt int64
+	newLimit            bool // it has not been within its length limit since that was set; other trims are routine
 }
 
 func (q *queue) noteFailure(now int64) {
@@ -42,6 +43,13 @@ func (q *queue) noteLease() {
 		t.rising = min(t.rising+acksPerFailure, lackingSpare)
 	}
 	t.peak = min(max(t.peak, leased), leased+api.MaxItems)
+}
+
+func (q *queue) noteTrim(trimmed bool, now int64) {
+	if trimmed && q.trend.newLimit && !q.dropsDead(api.DeathOverflow) {
+		q.trend.trimmedAt = now
+	}
+	q.trend.newLimit = q.trend.newLimit && q.readyCause(amount{}) != api.CauseNone
 }
 
 func (q *queue) noteAck(now int64) {
@@ -120,7 +128,7 @@ func (s *view) Unfinished(all []Unfinished) []Unfinished {
 func (s *view) unfinishedOf(q *queue) Unfinished {
 	u := Unfinished{Queue: q.name, Ready: q.ready(), Leased: uint64(q.leased.Len()), Slowed: s.slowed(q),
 		Rises: q.trend.rising > 0, AckedAt: q.ackedAt, FailedAt: q.trend.failedAt, TrimmedAt: q.trend.trimmedAt}
-	if u.WaitsToTrim {
+	if u.WaitsToTrim && q.trend.newLimit {
 		u.TrimmedAt = s.clock.LeaseMillis
 	}
 	u.Renewable = q.pace == nil || q.pace.until-s.clock.LeaseMillis <= lastsFor(q.pace.every)-int64(max(brakeLookMillis, q.pace.every/2))
