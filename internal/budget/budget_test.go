@@ -231,3 +231,12 @@ func TestABriefPeakLeavesNoAlarmInAHeapThatRestsBelowIt(t *testing.T) {
 	require.False(t, b.NoteHeap(Heap{Live: 580, Limit: 800}))
 	require.True(t, b.NoteHeap(Heap{Live: 600, Limit: 800, Early: true}), "it begins without a wait")
 }
+
+func TestAFloodOfIDsCountsTheBuffersThatGrewWithIt(t *testing.T) {
+	b := New(Options{Memory: 800})
+	s := join(b, false)[0]
+	b.NoteHeap(Heap{Live: 30, Limit: 800})
+	b.NoteHeap(Heap{Live: 450, Limit: 800, Counted: 250, IDs: 250})
+	_, left := s.IDs()
+	require.EqualValues(t, 150, left)
+}

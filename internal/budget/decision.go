@@ -56,6 +56,8 @@ const (
 
 	// restSamples is the number of regular samples of the heap that outlast a snapshot.
 	restSamples = 60
+	// A sample is outdated once the counted memory has grown by this part of the limit, because buffers grow with it.
+	restGrowthPart = 8
 
 	// easingSamples is the number of regular samples below a mark after which its state ends.
 	easingSamples = 4
@@ -111,7 +113,7 @@ type heapState struct {
 	ids     int64 // see Share.IDs
 	idsLeft int64
 	steady  time.Duration // see Budget.HeapSteady
-	rests   []int64       // the recent sizes of the heap without its counted part
+	recent  []Heap        // the last regular samples
 }
 
 type connectionsState struct {
@@ -164,13 +166,15 @@ func decide(last *decision, m measurements) *decision {
 
 // heapAfter returns the state of the heap after a new sample.
 func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
-	h, rests := m.heap, last.rests
+	h, recent := m.heap, last.recent
 	if !h.Early {
-		rests = slices.Concat(rests[max(0, len(rests)+1-restSamples):], []int64{h.Live - h.Counted})
+		recent = slices.Concat(recent[max(0, len(recent)+1-restSamples):], []Heap{*h})
 	}
 	settled := h.Live // without the copies of a snapshot, so the rest counts with its lowest recent size
-	for _, rest := range rests {
-		settled = min(settled, h.Counted+rest)
+	for _, old := range recent {
+		if grown := h.Counted - old.Counted; grown < h.Limit/restGrowthPart {
+			settled = min(settled, old.Live+grown)
+		}
 	}
 	withCopy := settled + IDsCopy(h.IDs)
 
@@ -194,7 +198,7 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 		ids:      h.IDs,
 		idsLeft:  max(0, marks.stopsAll-settled),
 		steady:   updateShort,
-		rests:    rests,
+		recent:   recent,
 	}
 	next.stopsAll = next.full.on() || next.withCopy.on() || (next.high.on() && m.alone())
 	if !next.stopsAll {
