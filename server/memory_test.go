@@ -113,3 +113,13 @@ func TestMemoryIsLimitedBeforeAnythingIsRead(t *testing.T) {
 	require.ErrorIs(t, err, ErrLocked)
 	require.EqualValues(t, size/16*15-programBytes, debug.SetMemoryLimit(-1))
 }
+
+func TestTheHeapOfASmallNodeLeavesItsKernelRoom(t *testing.T) {
+	const mib = 1 << 20
+	for _, c := range []struct{ limit, available, want int64 }{{128, 128, 110}, {102, 128, 102}, {51, 64, 51}, {4096, 4096, 4078}} {
+		h := &heap{limit: c.limit * mib}
+		h.fit(c.available * mib)
+		require.Equal(t, c.want*mib, h.limit)
+		require.LessOrEqual(t, h.most, c.available*mib/100*runtimePercentMax)
+	}
+}
