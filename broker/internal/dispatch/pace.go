@@ -11,8 +11,8 @@ import (
 
 // A hold stops only publishes, but stored messages grow too: by a lease, a failure or a trim. So the leader adds up
 // the unfinished memory of all queues: their leases and retries, and while queues fail or trim, their dead letters.
-// The shard is short if that is more than a reserve, and a quarter as much no longer fits beside the room that small
-// queues need. Then the leader brakes the shard (fsm/brake.go), and paces (fsm/pace.go):
+// The shard is short if that is more than a reserve, and a margin no longer fits beside the room that small queues
+// need. Then the leader brakes the shard (fsm/brake.go), and paces (fsm/pace.go):
 //
 //   - the queues that fail, for as long as any of them does;
 //   - the queues with more than their share of leases. SQS workers fail by never acking.
@@ -20,9 +20,10 @@ import (
 // The paced queues share one trickle of untried messages, which slows as the shortage grows.
 
 const (
-	marginPart = 4  // of the unfinished memory: a snapshot copies so much of it
-	lookPart   = 16 // of a reserve: after so much growth the leader looks again
-	lookEvery  = time.Second
+	marginPart     = 4 // of the leases and retries: a snapshot copies so much of them
+	letterReserves = 5
+	lookPart       = 16 // of a reserve: after so much growth the leader looks again
+	lookEvery      = time.Second
 
 	recentMillis  = 20_000     // for a failure or a trim
 	ackedMillis   = 5 * 60_000 // for an ack
@@ -65,8 +66,9 @@ func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
 	if int64(tried+letters) <= room.reserve {
 		return 0
 	}
-	// A queue without a backlog grows only by publishes. Its margin is small, so that it is held before it is paced.
-	margin := min(int64(letters)/marginPart, 2*room.reserve+int64(next))
+	// Dead letters stay after a repair, so they leave room for the work that follows it. A queue without a backlog
+	// grows only by publishes. Its margin is small, so that it is held before it is paced.
+	margin := min(int64(letters), letterReserves*room.reserve, 2*room.reserve+int64(next))
 	return max(int64(tried)/marginPart+margin-room.heap, int64(ahead)+margin/marginPart-room.backlog)
 }
 
