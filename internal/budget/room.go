@@ -189,7 +189,7 @@ func (s *Share) heapRoom(messages, ahead int64) int64 {
 func (b *Budget) usableHeap(left int64) int64 { return max(0, left/3, left-b.Memory/16) }
 
 // HeapShort reports whether the heap is too near its alarm for leaked queues to grow. s may be nil.
-func (s *Share) HeapShort() bool { return s != nil && s.of.decision.Load().heap.short.on() }
+func (s *Share) HeapShort() bool { return s != nil && s.of.HeapShort() }
 
 // IDs returns the memory of the node's deduplication IDs, and how far the heap without its peaks is from the alarm
 // that stops all shards. s may be nil.

@@ -141,3 +141,6 @@ func (s *Share) Steady() time.Duration {
 	}
 	return s.decided().steady
 }
+
+// HeapShort reports whether the live heap has passed the point at which large queues are held.
+func (b *Budget) HeapShort() bool { return b.decision.Load().heap.short.on() }
