@@ -131,7 +131,7 @@ func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []*comm
 		}
 		if q.Fails || q.PacedMillis != 0 {
 			slowed++
-		} else if !isTrusted && q.Leased+q.Lacking > 0 {
+		} else if !isTrusted && q.Ready+q.Leased+q.Lacking > 0 {
 			others++
 		}
 		failed = failed || (q.Fails && q.FailedAt >= max(p.planned, now-recentMillis))
