@@ -130,3 +130,18 @@ func TestALoweredLimitWaitsUntilItsDeadLettersLeave(t *testing.T) {
 		s.g.View(func(v fsm.View) { require.Empty(t, v.SlowedQueues()) })
 	})
 }
+
+func TestManyQueuesArePacedInFewEntries(t *testing.T) {
+	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+		index := func() (i uint64) {
+			s.g.View(func(v fsm.View) { i = v.Index() })
+			return i
+		}
+		for i := range 5 * smallQueues {
+			before := index()
+			s.settleEach(queues[i%smallQueues:][:1], smallBacklog/5, func(h client.Handle) client.Settlement { return h.Reject("") })
+			require.Less(t, index()-before, uint64(10), "an entry for each queue would stall a slow disk")
+		}
+		require.Contains(t, s.reasons(queues[0]), api.ExplainPaced)
+	})
+}

@@ -36,20 +36,24 @@ func newOwn(session api.SessionID, x command.Command) ownCommand {
 
 func (o *ownCommand) op() op { return op{Request: Request{Kind: o.kind}, own: o} }
 
-// Propose proposes a command of the broker itself before all others, if this node leads. It does
-// not repeat the command. The channel gets one result, which the caller may ignore.
-func (d *Dispatcher) Propose(x command.Command) <-chan transport.Result {
-	o := newOwn(api.SessionID{}, x)
-	o.result = make(chan transport.Result, 1)
+// Propose proposes commands of the broker itself in one entry, before all others, if this node leads. It does
+// not repeat them. The channel gets the result of the last one, which the caller may ignore.
+func (d *Dispatcher) Propose(commands ...command.Command) <-chan transport.Result {
+	all := make([]*ownCommand, len(commands))
+	for i, x := range commands {
+		all[i] = new(newOwn(api.SessionID{}, x))
+		all[i].result = make(chan transport.Result, 1)
+	}
+	result := all[len(all)-1].result
 	d.mu.Lock()
 	if d.route == Leads {
-		d.queue.push(o.op(), o.command)
+		d.queue.push(all...)
 	} else {
-		o.result <- frames.Refusal(api.CodeNoLeader, "the leader has changed")
+		result <- frames.Refusal(api.CodeNoLeader, "the leader has changed")
 	}
 	d.mu.Unlock()
 	d.signal()
-	return o.result
+	return result
 }
 
 // ProposeInOrder is like Propose, but for the commands of a session. They keep their order, and wait
@@ -96,7 +100,7 @@ func (d *Dispatcher) addOwn(o ownCommand) {
 	case d.route != Leads && (o.local || !d.node.o.MayForward(o.kind)):
 		// It cannot be forwarded, and need not be: the first entry of the new leader has had the same effect.
 	case o.kind == command.KindDetachNode: // it goes first, or it would detach the sessions of the node's new link
-		d.queue.push(o.op(), o.command)
+		d.queue.push(&o)
 	default:
 		// The command waits behind the earlier ones of its session.
 		d.queue.add(flowKey{session: o.session}, o.op(),
@@ -123,7 +127,7 @@ func (d *Dispatcher) keepOwn(ops []op) {
 		case again == nil, again.result != nil: // a client's command, or one whose caller gets the failure
 		case again.kind == command.KindDetachNode:
 			if d.route == Leads { // otherwise the first entry of the next leader detaches all sessions anyway
-				d.queue.push(again.op(), again.command)
+				d.queue.push(again)
 			}
 		case len(d.own) < ownMax:
 			d.own = append(d.own, *again)

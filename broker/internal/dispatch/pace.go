@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -111,7 +113,7 @@ func (p *pacer) trusts(leases uint64, now int64) int64 {
 }
 
 // plan returns the commands that the shard needs now, or nil if it is not short. now is the lease clock.
-func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []*command.Pace) {
+func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []command.Command) {
 	lacks := room.lacks(p.queues, now)
 	if lacks <= 0 {
 		return nil, nil
@@ -167,13 +169,17 @@ func (d *Dispatcher) pace() {
 		p.queues, now, version = s.Unfinished(p.queues[:0]), s.Clock().LeaseMillis, s.Version()
 	})
 	brake, paces := p.plan(room, now)
-	if brake != nil && version.Brakes() {
-		p.proposed = d.Propose(brake) // if a command is lost, a later look repeats it
+	if brake == nil {
+		return
 	}
-	for _, x := range paces {
-		p.proposed = d.Propose(x)
+	if version.Brakes() {
+		paces = append(paces, brake)
 	}
-	if brake != nil && !within(p.logged, now, logMillis) && d.logSlowed() {
+	p.proposed = nil
+	for some := range slices.Chunk(paces, api.MaxItems) { // each goes before the earlier ones, so the brake is first
+		p.proposed = cmp.Or(p.proposed, d.Propose(some...)) // if it is lost, a later look repeats it
+	}
+	if !within(p.logged, now, logMillis) && d.logSlowed() {
 		p.logged = now
 	}
 }

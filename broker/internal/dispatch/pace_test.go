@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
 const (
@@ -70,7 +71,7 @@ func TestPacedQueuesShareATrickleThatSlowsWithTheRoom(t *testing.T) {
 		brake, paces := p.plan(spare{tried/marginPart - c.lacks, tried, pacedReserve}, pacedNow)
 		require.Equal(t, c.every, brake.EveryMillis, "%+v", c)
 		require.Len(t, paces, int(c.queues))
-		require.Equal(t, min(c.every, intervalMax), paces[0].EveryMillis)
+		require.Equal(t, min(c.every, intervalMax), paces[0].(*command.Pace).EveryMillis)
 		require.LessOrEqual(t, uint64(brake.Window)*c.queues*leaseBytes, uint64(pacedReserve/2))
 	}
 }

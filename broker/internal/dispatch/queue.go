@@ -168,11 +168,13 @@ func (q *queue) takeOversized() *batch {
 	return q.takeTurn(oldest)
 }
 
-// push queues a command before all others.
-func (q *queue) push(o op, command []byte) {
+// push queues the broker's own commands before all others, for one entry.
+func (q *queue) push(commands ...*ownCommand) {
 	b := q.spare.take()
-	q.bytes += b.add(o, func(to []byte) []byte { return append(to, command...) })
-	q.commands++
+	for _, o := range commands {
+		q.bytes += b.add(o.op(), func(to []byte) []byte { return append(to, o.command...) })
+	}
+	q.commands += len(commands)
 	q.first = append([]*batch{b}, q.first...)
 }
 
