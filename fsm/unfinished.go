@@ -60,7 +60,7 @@ func (q *queue) noteAck(now int64) {
 type Unfinished struct {
 	Queue string
 
-	Ready, Leased uint64
+	Ready, Leased uint64 // dead letters do not count as ready
 	Tried         uint64 // memory of its leases and retries
 	Letters       uint64 // memory of the dead letters that it holds, also of those from other queues
 
@@ -138,7 +138,7 @@ func (s *view) unfinishedOf(q *queue) Unfinished {
 	case q.source != 0 && !s.version.PacksPages(): // unpacked letters hardly grow, and are not paced
 		return Unfinished{Letters: size.Memory}
 	case q.source != 0 || q.forwarded > 0:
-		u.Letters = less(size.Memory, u.Tried)
+		u.Letters, u.Ready = less(size.Memory, u.Tried), 0
 	default:
 		u.Letters = size.Dead.Memory
 		u.Tried += less(uint64(q.history.memory), s.usable(q.memoryCounted.saved).histories)
