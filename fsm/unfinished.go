@@ -67,6 +67,7 @@ type Unfinished struct {
 	// The memory that its retries and taken messages add to MessageMemory if they die.
 	RetriesAhead, TakenAhead uint64
 
+	Kept    uint64 // its retries and dead letters, also the forwarded ones
 	Lacking uint64 // the acks that would outweigh its recent failures, beyond those that its leases may bring
 	Rises   bool   // its leases become more, and acks do not outweigh that
 	Fails   bool   // that is more than chance, or than the window of the brake allows
@@ -145,14 +146,14 @@ func (s *view) unfinishedOf(q *queue) Unfinished {
 	}
 	u.RetriesAhead, u.TakenAhead = s.unpackedLetters(uint64(q.history.retried)), s.unpackedLetters(q.taken)
 	// A message that fails again and again, or whose letter is deleted, leaves nothing that could fill the memory.
-	kept := uint64(q.history.retried) + uint64(q.parked.Len())
+	u.Kept = uint64(q.history.retried) + uint64(q.parked.Len())
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
-		kept += letters.messageCount()
+		u.Kept += letters.messageCount()
 	}
 	if q.options.forwards() {
-		kept += q.dead
+		u.Kept += q.dead
 	}
-	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*kept) // a worker may reject at once, and ack in batches
+	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*u.Kept) // a worker may reject at once, and ack in batches
 	u.Fails = u.Lacking > LackingLeast || (s.hasWindow(q) && u.Lacking >= acksPerFailure*uint64(s.brake.window))
 	return u
 }

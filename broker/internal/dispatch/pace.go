@@ -16,25 +16,29 @@ import (
 // The shard is short if that is more than a reserve, and a margin no longer fits beside the room that small queues
 // need. Then the leader brakes the shard (fsm/brake.go), and paces (fsm/pace.go):
 //
-//   - the queues that fail, for as long as any of them does;
+//   - the queues that fail more than their share of messages, for as long as any of them does;
 //   - the queues with more than their share of leases. SQS workers fail by never acking.
 //
 // The paced queues share one trickle of untried messages, which slows as the shortage grows.
 
 const (
 	marginPart     = 4 // of the leases and retries: a snapshot copies so much of them
-	letterReserves = 5
-	lookPart       = 16 // of a reserve: after so much growth the leader looks again
-	lookEvery      = time.Second
+	letterReserves = 5 // the largest margin for dead letters
 
-	recentMillis  = 20_000     // for a failure or a trim
-	ackedMillis   = 5 * 60_000 // for an ack
-	logMillis     = 60_000
-	intervalMax   = 10_000 // of a command.Pace, so that it runs out within 40 s
-	sharedSlowest = 1000   // the trickle of many queues, whose failures must come often enough to prolong the pacing
+	lookPart  = 16 // of a reserve: after so much growth the leader looks again
+	lookEvery = time.Second
 
 	leaseBytes   = 400 // with its failure
 	trustedTimes = 4   // queues with a recent ack share so many times the leases of the others
+)
+
+// Times in milliseconds.
+const (
+	recentMillis  = 20_000     // for a failure or a trim
+	ackedMillis   = 5 * 60_000 // for an ack
+	intervalMax   = 10_000     // of a command.Pace, so that it runs out within 40 s
+	sharedSlowest = 1000       // the trickle of many queues, whose failures must come often enough to prolong the pacing
+	logMillis     = 60_000
 )
 
 // trickleMillis has the time between two untried messages of all paced queues, for each half reserve that is lacking.
@@ -112,48 +116,69 @@ func (p *pacer) trusts(leases uint64, now int64) int64 {
 	return ackedMillis
 }
 
+// shares are the unfinished messages that one queue may have.
+type shares struct {
+	window  uint64 // its failed messages, and its leases without a recent ack
+	trusted uint64 // its leases with one
+	slowed  uint64 // the number of queues that share the trickle
+}
+
+// divide divides so many leases among the queues. trust is the result of trusts.
+func (p *pacer) divide(leases uint64, trust, now int64) shares {
+	var slowed, working, idle, trusted, trustedLeases uint64
+	for i := range p.queues {
+		switch q := &p.queues[i]; {
+		case q.Fails || q.PacedMillis != 0:
+			slowed++
+		case within(q.AckedAt, now, trust):
+		case q.Leased+q.Lacking > 0:
+			working++
+		case q.Ready > 0:
+			idle++
+		}
+		if q := &p.queues[i]; q.Leased > 0 && within(q.AckedAt, now, trust) {
+			trusted, trustedLeases = trusted+1, trustedLeases+q.Leased
+		}
+	}
+	if slowed > 0 { // their workers may come to the other queues next
+		working += idle
+	}
+	s := shares{window: max(1, leases/max(1, slowed+working)), trusted: trustedLeases, slowed: max(1, slowed)}
+	if trustedLeases > trustedTimes*leases {
+		s.trusted = trustedTimes * leases / trusted
+	}
+	return s
+}
+
 // plan returns the commands that the shard needs now, or nil if it is not short. now is the lease clock.
 func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []command.Command) {
 	lacks := room.lacks(p.queues, now)
 	if lacks <= 0 {
 		return nil, nil
 	}
-	if now-p.planned > recentMillis || p.planned == 0 {
+	if !within(p.planned, now, recentMillis) {
 		p.began = now
 	}
+	since := max(p.planned, now-recentMillis)
+	p.planned = now
 	leases := uint64(max(api.MaxItems, room.reserve/2/leaseBytes))
 	trust := p.trusts(trustedTimes*leases, now)
-	var slowed, others, trusted, trustedLeases uint64
-	failed := false // since the last look
-	for i := range p.queues {
-		q := &p.queues[i]
-		isTrusted := within(q.AckedAt, now, trust)
-		if isTrusted && q.Leased > 0 {
-			trusted, trustedLeases = trusted+1, trustedLeases+q.Leased
-		}
-		if q.Fails || q.PacedMillis != 0 {
-			slowed++
-		} else if !isTrusted && q.Ready+q.Leased+q.Lacking > 0 {
-			others++
-		}
-		failed = failed || (q.Fails && q.FailedAt >= max(p.planned, now-recentMillis))
-	}
-	p.planned = now
+	share := p.divide(leases, trust, now)
 	gap := trickleMillis[min(2*lacks/room.reserve, int64(len(trickleMillis)-1))]
-	every := min(max(1, slowed)*gap, max(intervalMax, slowed*sharedSlowest))
-	brake = &command.Brake{Window: uint32(max(1, leases/max(1, slowed+others))), AckedMillis: uint32(trust), EveryMillis: uint32(every)}
-	every = min(every, intervalMax)
-	for i := range p.queues {
-		q := &p.queues[i]
-		hoards := q.Leased > uint64(brake.Window)
+	every := min(share.slowed*gap, max(intervalMax, share.slowed*sharedSlowest))
+
+	fails := func(q fsm.Unfinished) bool { return q.Fails && q.Kept >= share.window }
+	stillFailing := slices.ContainsFunc(p.queues, func(q fsm.Unfinished) bool { return fails(q) && q.FailedAt >= since })
+	for _, q := range p.queues {
+		most := share.window
 		if within(q.AckedAt, now, trust) {
-			hoards = trustedLeases > trustedTimes*leases && q.Leased > trustedTimes*leases/trusted
+			most = share.trusted
 		}
-		if ((hoards && q.Rises) || (q.Fails && failed)) && q.Renewable {
-			paces = append(paces, &command.Pace{Queue: q.Queue, EveryMillis: uint32(every)})
+		if q.Renewable && ((q.Rises && q.Leased > most) || (stillFailing && fails(q))) {
+			paces = append(paces, &command.Pace{Queue: q.Queue, EveryMillis: uint32(min(every, intervalMax))})
 		}
 	}
-	return brake, paces
+	return &command.Brake{Window: uint32(share.window), AckedMillis: uint32(trust), EveryMillis: uint32(every)}, paces
 }
 
 // pace looks at the queues after an entry, if the memory could be short. It does so during an alarm too.

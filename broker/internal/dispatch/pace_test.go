@@ -26,7 +26,7 @@ func spread(n uint64, q fsm.Unfinished) (all []fsm.Unfinished) {
 }
 
 func failing(tried, letters uint64) fsm.Unfinished {
-	return fsm.Unfinished{Tried: tried, Letters: letters, Lacking: 2 * fsm.LackingLeast, Fails: true, FailedAt: pacedNow}
+	return fsm.Unfinished{Tried: tried, Letters: letters, Lacking: 2 * fsm.LackingLeast, Kept: 100_000, Fails: true, FailedAt: pacedNow}
 }
 
 func TestTheSumOfAllQueuesMakesAShardShort(t *testing.T) {
@@ -87,16 +87,17 @@ func TestOneFailureProlongsThePacingOfAllFailingQueues(t *testing.T) {
 	require.Len(t, paces, 100)
 }
 
-func TestOnlyRisingLeasesAboveAShareArePaced(t *testing.T) {
+func TestBesideABadDeployOnlyQueuesAboveTheirShareArePaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		poller fsm.Unfinished
 		paced  bool
 	}{
-		"a first batch within the window": {fsm.Unfinished{Leased: 20, Rises: true}, false},
-		"no ack":                          {fsm.Unfinished{Leased: 1000, Rises: true}, true},
-		"an ack a minute ago":             {fsm.Unfinished{Leased: 5000, Rises: true, AckedAt: pacedNow - 60_000}, false},
-		"a few acks":                      {fsm.Unfinished{Leased: 50_000, Rises: true, AckedAt: pacedNow}, true},
-		"repaired, with its old leases":   {fsm.Unfinished{Leased: 50_000, AckedAt: pacedNow}, false},
+		"a first batch within the window":    {fsm.Unfinished{Leased: 20, Rises: true}, false},
+		"a few retries, which often succeed": {fsm.Unfinished{Kept: 20, Fails: true, FailedAt: pacedNow, AckedAt: pacedNow}, false},
+		"no ack":                             {fsm.Unfinished{Leased: 1000, Rises: true}, true},
+		"an ack a minute ago":                {fsm.Unfinished{Leased: 5000, Rises: true, AckedAt: pacedNow - 60_000}, false},
+		"a few acks":                         {fsm.Unfinished{Leased: 50_000, Rises: true, AckedAt: pacedNow}, true},
+		"repaired, with its old leases":      {fsm.Unfinished{Leased: 50_000, AckedAt: pacedNow}, false},
 	} {
 		p := pacer{queues: append(spread(50, failing(40<<20, 0)), spread(1, c.poller)...)}
 		_, paces := p.plan(spare{reserve: pacedReserve}, pacedNow)
