@@ -119,7 +119,7 @@ func (s *Space) measure() {
 		var u budget.Usage
 		s.g.View(func(v fsm.View) {
 			u = budget.Usage{Messages: int64(v.MessageMemory()), Histories: int64(v.HistoryMemory() + v.DeathsAhead()), Ahead: int64(v.DeathsAhead()),
-				Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
+				Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes()), Queues: v.QueueMemory()}
 		})
 		s.bodies.Store(u.Stored)
 		_, size := s.g.snapshots.Sizes()

@@ -54,6 +54,10 @@ const (
 	// From one part in weighsPart of the memory limit on, messages are held for a full heap.
 	weighsPart = 16
 
+	// Queues in use need queueWorkTimes their own memory in addition. At most one part in queueWorkPart is kept for that.
+	queueWorkTimes = 2
+	queueWorkPart  = 12
+
 	// restSamples is the number of regular samples of the heap that outlast a snapshot.
 	restSamples = 60
 	// A sample is outdated once the counted memory has grown by this part of the limit, because buffers grow with it.
@@ -157,7 +161,7 @@ func decide(last *decision, m measurements) *decision {
 		for _, x := range m.joined {
 			r := *last.of(x.share)
 			r.fillsHeap = x.Messages + next.heap.left
-			r.heapCapacity = max(1, r.fillsHeap+x.Histories-x.Ahead)
+			r.heapCapacity = max(1, r.fillsHeap+x.Histories-x.Ahead-m.queueWork(x.Usage))
 			next.replicas[x.share] = &r
 		}
 	}
@@ -314,6 +318,10 @@ func (o Options) usableDisk(free, own, all int64, replicas int) int64 {
 
 // headroom returns the disk space that large shards leave to the others.
 func headroom(free, stored int64) int64 { return min((stored+free)/headroomPart, headroomMax) }
+
+// queueWork returns the heap that large backlogs and failures leave to the queues themselves. Once these are used,
+// a snapshot copies them, and the console and the doors keep a record of each.
+func (o Options) queueWork(u Usage) int64 { return min(queueWorkTimes*u.Queues, o.Memory/queueWorkPart) }
 
 // weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
 func (o Options) weighsOnHeap(messages int64) bool {

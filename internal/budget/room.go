@@ -167,7 +167,7 @@ func (s *Share) Rooms(pending int64, alone Room) (disk, memory Room) {
 		}
 	}
 	memory.Free = min(memory.Free, s.heapRoom(alone.Used, 0))
-	memory = memory.LessHistories(max(0, memory.Free-s.heapRoom(alone.Used, s.usage.Load().Ahead)))
+	memory = memory.LessHistories(max(0, memory.Free-s.heapRoom(alone.Used, s.Usage().Ahead+s.of.queueWork(s.Usage()))))
 	if s.of.FillDisk {
 		free = plenty
 	}

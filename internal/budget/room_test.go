@@ -111,3 +111,15 @@ func TestBlockedPublishersOfABacklogStayBelowTheHeapAlarm(t *testing.T) {
 	require.Zero(t, b.Connections.Admits(100<<10), "the next publisher has not been refused yet")
 	require.True(t, fill(), "other connections may use all memory")
 }
+
+func TestALargeBacklogLeavesRoomForTheWorkOfManyQueues(t *testing.T) {
+	for queues, held := range map[int64]bool{0: false, 6 * mib: true} {
+		b := New(Options{Memory: 128 * mib})
+		s := join(b, false)[0]
+		s.Update(Usage{Messages: 40 * mib, Queues: queues, FreeDisk: plenty})
+		b.NoteHeap(Heap{Live: 78 * mib, Limit: b.Memory})
+		_, room := s.Rooms(0, MemoryRoom(64*mib, 40*mib))
+		require.Equal(t, held, room.Holds(40*mib, 0, Producer))
+		require.False(t, room.Holds(mib, 0, Producer), "a small queue")
+	}
+}

@@ -37,6 +37,7 @@ type Usage struct {
 	Messages  int64 // memory of the messages beside their bodies
 	Histories int64 // memory of their failed attempts, in addition
 	Ahead     int64 // the part of Histories that is kept free for dead letters, and is not on the heap yet
+	Queues    int64 // memory of the queues without their messages
 	Bodies    int64 // bodies in memory
 	Stored    int64 // what the backlog needs on the disk
 	FreeDisk  int64 // of the whole node, before its disk alarm
