@@ -71,8 +71,8 @@ type Consumer struct {
 	detachedAt time.Time                // when the session was detached; zero while it is attached
 	held       map[messageKey]*Delivery // the leased messages, prefetched or started
 	order      *groupOrder              // keeps message groups in order; nil unless it has batches and acks
-	recent     map[uint64]struct{}      // tokens of ended leases; see recentTokens
-	ring       []uint64                 // ring buffer with the keys of recent
+	highest    uint64                   // of the tokens in ring; only a delivery that is sent again has a lower one
+	ring       []uint64                 // tokens of ended leases; see recentTokens
 	oldest     int                      // index in ring
 
 	startedThrough  uint64 // without acks: the last assignment that was started
@@ -101,7 +101,7 @@ func newConsumer(ctx context.Context, sc *shardConn, queue string, h Handler, o 
 		c: sc.conn, queue: queue, opts: o, handler: h,
 		wake: make(chan struct{}, 1), stopping: make(chan struct{}), aborted: make(chan struct{}),
 		drained: make(chan struct{}), done: make(chan struct{}), returned: make(chan struct{}),
-		held: map[messageKey]*Delivery{}, recent: map[uint64]struct{}{},
+		held: map[messageKey]*Delivery{},
 	}
 	k.at.Store(sc)
 	if o.timeLimit > 0 {
@@ -187,7 +187,7 @@ func (k *Consumer) isRepeat(in *transport.Delivery) bool {
 		k.receivedThrough = in.Number
 		return false
 	}
-	if _, ok := k.recent[in.Token]; ok {
+	if in.Token <= k.highest && slices.Contains(k.ring, in.Token) {
 		return true
 	}
 	if old := k.held[messageKey{in.Incarnation, in.Place}]; old != nil {
@@ -214,11 +214,10 @@ func (k *Consumer) forget(d *Delivery) {
 	if len(k.ring) < recentTokens {
 		k.ring = append(k.ring, d.Token)
 	} else {
-		delete(k.recent, k.ring[k.oldest])
 		k.ring[k.oldest] = d.Token
 		k.oldest = (k.oldest + 1) % recentTokens
 	}
-	k.recent[d.Token] = struct{}{}
+	k.highest = max(k.highest, d.Token)
 }
 
 // next waits for the next delivery and starts it. An error means that there will be no
@@ -399,8 +398,7 @@ func (k *Consumer) expired(why *Error) {
 	if s := k.stream; s != nil {
 		s.early, s.last = nil, 0 // the stream forgets the deliveries and the last token of the old session
 	}
-	clear(k.recent)
-	k.ring, k.oldest = nil, 0
+	k.ring, k.oldest, k.highest = nil, 0, 0
 	k.receivedThrough, k.startedThrough, k.creditedThrough, k.startedBytes = 0, 0, 0, 0
 	k.checkDrained()
 }
