@@ -16,7 +16,7 @@ import (
 const trimText = "only one old message becomes a dead letter for each new one"
 
 func pacedText(millis uint32) string {
-	return fmt.Sprintf("workers get one untried message for each ack, and one every %v", time.Duration(millis)*time.Millisecond)
+	return fmt.Sprintf("workers get one untried message for each ack, and without acks one every %v", time.Duration(millis)*time.Millisecond)
 }
 
 // slowedKind returns api.HeldQueue.Slowed. It is "" for a queue that is held for another cause, which needs its own line.
@@ -75,6 +75,10 @@ func (r *heldReport) slowedRemedies() []api.Remedy {
 func (r *heldReport) slowedRemedy() api.Remedy {
 	const repair = "Repair its workers first, and those of other queues that fail. They then get full speed with no command. This shows the failed messages."
 	switch {
+	case r.PacedMillis == 0 && r.forwardsLetters():
+		return r.offer("The dead letters move on to a target, which this command names. Let a consumer drain it. One purge is not enough, "+
+			"because more letters are on their way. If queues are paced, repair their workers too. The trim then goes on with no command.",
+			remedy.Ferry("queue show", r.Name), "")
 	case r.PacedMillis == 0:
 		return api.Remedy{Command: remedy.Ferry("queue list").String(), Text: "Consume the dead letters, purge those that nobody needs, or wait until they expire. " +
 			"If queues are paced, repair their workers too. The trim then goes on with no command. This shows which queues are large."}

@@ -122,3 +122,9 @@ func TestLengthLimitsThatWaitHaveOneLine(t *testing.T) {
 		require.Contains(t, s.reasons(held[0].Name)[api.ExplainReadyLimit], "with 10 of 10 ready messages, and drops the oldest")
 	})
 }
+
+func TestTheAdviceForAWaitingLimitLeadsToTheTargetOfItsLetters(t *testing.T) {
+	var r heldReport
+	r.Name, r.queue.Name, r.queue.DeadLetterTarget, r.WaitsToTrim = "q", "q", "failed", true
+	require.Equal(t, "ferry queue show q", r.remedies()[0].Command)
+}
