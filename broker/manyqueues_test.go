@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -143,5 +144,50 @@ func TestManyQueuesArePacedInFewEntries(t *testing.T) {
 			require.Less(t, index()-before, uint64(10), "an entry for each queue would stall a slow disk")
 		}
 		require.Contains(t, s.reasons(queues[0]), api.ExplainPaced)
+	})
+}
+
+// withBadDeploy runs a test while the retries of one queue keep the memory short.
+func withBadDeploy(t *testing.T, test func(t *testing.T, s *takeStage)) {
+	withPolledJobs(t, 30_000, func(t *testing.T, s *takeStage) {
+		_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
+			return client.RetryAfter(time.Hour, errBadDeploy)
+		}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+		require.Contains(t, s.reasons("q"), api.ExplainPaced)
+		test(t, s)
+	})
+}
+
+func TestTheFirstAckEndsTheWindowOfANewQueue(t *testing.T) {
+	withBadDeploy(t, func(t *testing.T, s *takeStage) {
+		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 3500))
+		require.NoError(t, err)
+		var taken []client.Taken
+		for range 10 {
+			more, err := s.near.Take(t.Context(), "neighbour", client.TakeOptions{Max: 500, Wait: 4 * time.Second, Lease: time.Hour})
+			require.NoError(t, err)
+			taken = append(taken, more...)
+		}
+		require.InDelta(t, 1100, len(taken), 100, "a whole batch")
+		_, err = s.near.Settle(t.Context(), taken[0].Handle.Ack())
+		require.NoError(t, err)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, 1000, s.settleEach([]string{"neighbour"}, 1000, client.Handle.Ack))
+	})
+}
+
+func TestARetryLoopGoesOnBesideABadDeploy(t *testing.T) {
+	withBadDeploy(t, func(t *testing.T, s *takeStage) {
+		s.declare("loop", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "neighbour"})
+		for range 30 {
+			_, err := s.near.PublishBatch(t.Context(), "loop", make([]client.Message, 200))
+			require.NoError(t, err)
+			require.Equal(t, 100, s.settleEach([]string{"loop"}, 100, client.Handle.Ack))
+			require.Equal(t, 100, s.settleEach([]string{"loop"}, 100, func(h client.Handle) client.Settlement { return h.Reject("") }))
+			time.Sleep(time.Second)
+			s.settleEach([]string{"neighbour"}, 1000, client.Handle.Ack)
+		}
 	})
 }

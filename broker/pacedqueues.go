@@ -80,7 +80,7 @@ func (r *heldReport) slowedRemedy() api.Remedy {
 			"because more letters are on their way. If queues are paced, repair their workers too. The trim then goes on with no command.",
 			remedy.Ferry("queue show", r.Name), "")
 	case r.PacedMillis == 0:
-		return api.Remedy{Command: remedy.Ferry("queue list").String(), Text: "Consume the dead letters, purge those that nobody needs, or wait until they expire. " +
+		return api.Remedy{Command: remedy.Ferry("queue list").String(), Text: "Consume the dead letters, or wait until they expire. A purge frees memory too, but they are lost. " +
 			"If queues are paced, repair their workers too. The trim then goes on with no command. This shows which queues are large."}
 	case r.queue.Leased > r.queue.Retrying+messagesIn(&r.letters)+r.queue.Dead:
 		return r.offer("Let its workers ack their messages, and repair the workers that fail, also those of other queues. "+

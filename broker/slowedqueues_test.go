@@ -125,6 +125,7 @@ func TestLengthLimitsThatWaitHaveOneLine(t *testing.T) {
 
 func TestTheAdviceForAWaitingLimitLeadsToTheTargetOfItsLetters(t *testing.T) {
 	var r heldReport
+	r.Cause = api.CauseMemory
 	r.Name, r.queue.Name, r.queue.DeadLetterTarget, r.WaitsToTrim = "q", "q", "failed", true
 	require.Equal(t, "ferry queue show q", r.remedies()[0].Command)
 }

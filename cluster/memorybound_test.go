@@ -275,6 +275,7 @@ func TestTheLeaderKnowsTheFullestHeapOfItsFollowers(t *testing.T) {
 			h.Group(0).opts.Budget.NoteHeap(budget.Heap{Live: int64(20+10*i) << 20, Limit: 64 << 20}) // the alarm begins at 48 MiB
 		}
 		time.Sleep(2 * diskPollMax)
-		require.InDelta(t, 18<<20, l.Group(0).space.verdict.Load().leastHeap, 1<<10)
+		forQueues := 2 * l.Group(0).space.share.Usage().Queues
+		require.InDelta(t, 18<<20-forQueues, l.Group(0).space.verdict.Load().leastHeap, 1<<10)
 	})
 }

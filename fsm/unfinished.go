@@ -117,16 +117,22 @@ func (s *view) Unfinished(all []Unfinished) []Unfinished {
 	if !s.version.PacesFailures() {
 		return all
 	}
+	var forwarded uint64
+	s.queues.Scan(func(_ uint64, q *queue) bool {
+		forwarded += q.forwarded
+		return true
+	})
 	s.queues.Scan(func(_ uint64, q *queue) bool {
 		if q.messageCount() > 0 || q.pace != nil || q.trend.lacking > 0 || q.trend.trimmedAt != 0 {
-			all = append(all, s.unfinishedOf(q))
+			all = append(all, s.unfinishedOf(q, forwarded))
 		}
 		return true
 	})
 	return all
 }
 
-func (s *view) unfinishedOf(q *queue) Unfinished {
+// unfinishedOf returns the figures of a queue. forwarded is the number of letters in all targets.
+func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	u := Unfinished{Queue: q.name, Ready: q.ready(), Leased: uint64(q.leased.Len()), Slowed: s.slowed(q),
 		Rises: q.trend.rising > 0, AckedAt: q.ackedAt, FailedAt: q.trend.failedAt, TrimmedAt: q.trend.trimmedAt}
 	if u.WaitsToTrim && q.trend.newLimit {
@@ -151,7 +157,7 @@ func (s *view) unfinishedOf(q *queue) Unfinished {
 		u.Kept += letters.messageCount()
 	}
 	if q.options.forwards() {
-		u.Kept += q.dead
+		u.Kept += min(q.dead, forwarded)
 	}
 	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*u.Kept) // a worker may reject at once, and ack in batches
 	u.Fails = u.Lacking > LackingLeast || (s.hasWindow(q) && u.Lacking >= acksPerFailure*uint64(s.brake.window))

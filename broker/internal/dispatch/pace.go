@@ -30,6 +30,7 @@ const (
 
 	leaseBytes   = 400 // with its failure
 	trustedTimes = 4   // queues with a recent ack share so many times the leases of the others
+	fewQueues    = 16  // so many of the others share as much, so that a worker can fill its first batch
 )
 
 // Times in milliseconds.
@@ -118,7 +119,7 @@ func (p *pacer) trusts(leases uint64, now int64) int64 {
 
 // shares are the unfinished messages that one queue may have.
 type shares struct {
-	window  uint64 // its failed messages, and its leases without a recent ack
+	window  uint64 // its leases without a recent ack, and its retries and dead letters
 	trusted uint64 // its leases with one
 	slowed  uint64 // the number of queues that share the trickle
 }
@@ -127,23 +128,28 @@ type shares struct {
 func (p *pacer) divide(leases uint64, trust, now int64) shares {
 	var slowed, working, idle, trusted, trustedLeases uint64
 	for i := range p.queues {
-		switch q := &p.queues[i]; {
+		q := &p.queues[i]
+		isTrusted := within(q.AckedAt, now, trust)
+		if isTrusted && q.Leased > 0 {
+			trusted, trustedLeases = trusted+1, trustedLeases+q.Leased
+		}
+		switch {
 		case q.Fails || q.PacedMillis != 0:
 			slowed++
-		case within(q.AckedAt, now, trust):
-		case q.Leased+q.Lacking > 0:
+		case !isTrusted && q.Leased+q.Lacking > 0:
 			working++
-		case q.Ready > 0:
+		case !isTrusted && q.Ready > 0:
 			idle++
-		}
-		if q := &p.queues[i]; q.Leased > 0 && within(q.AckedAt, now, trust) {
-			trusted, trustedLeases = trusted+1, trustedLeases+q.Leased
 		}
 	}
 	if slowed > 0 { // their workers may come to the other queues next
 		working += idle
 	}
-	s := shares{window: max(1, leases/max(1, slowed+working)), trusted: trustedLeases, slowed: max(1, slowed)}
+	n := max(1, slowed+working)
+	s := shares{window: max(1, leases/n), trusted: trustedLeases, slowed: max(1, slowed)}
+	if n <= fewQueues {
+		s.window = max(s.window, min(api.MaxItems, trustedTimes*leases/n))
+	}
 	if trustedLeases > trustedTimes*leases {
 		s.trusted = trustedTimes * leases / trusted
 	}
@@ -151,7 +157,7 @@ func (p *pacer) divide(leases uint64, trust, now int64) shares {
 }
 
 // plan returns the commands that the shard needs now, or nil if it is not short. now is the lease clock.
-func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []command.Command) {
+func (p *pacer) plan(room spare, version command.Version, now int64) (brake *command.Brake, paces []command.Command) {
 	lacks := room.lacks(p.queues, now)
 	if lacks <= 0 {
 		return nil, nil
@@ -167,14 +173,16 @@ func (p *pacer) plan(room spare, now int64) (brake *command.Brake, paces []comma
 	gap := trickleMillis[min(2*lacks/room.reserve, int64(len(trickleMillis)-1))]
 	every := min(share.slowed*gap, max(intervalMax, share.slowed*sharedSlowest))
 
-	fails := func(q fsm.Unfinished) bool { return q.Fails && q.Kept >= share.window }
+	fails := func(q fsm.Unfinished) bool {
+		return q.Fails && q.Kept >= share.window && (q.Kept >= trustedTimes*share.window || !within(q.AckedAt, now, trust))
+	}
 	stillFailing := slices.ContainsFunc(p.queues, func(q fsm.Unfinished) bool { return fails(q) && q.FailedAt >= since })
 	for _, q := range p.queues {
-		most := share.window
+		hoards := !version.Brakes() && q.Leased > share.window // otherwise the brake paces it, and only until its first ack
 		if within(q.AckedAt, now, trust) {
-			most = share.trusted
+			hoards = q.Leased > share.trusted
 		}
-		if q.Renewable && ((q.Rises && q.Leased > most) || (stillFailing && fails(q))) {
+		if q.Renewable && ((hoards && q.Rises) || (stillFailing && fails(q))) {
 			paces = append(paces, &command.Pace{Queue: q.Queue, EveryMillis: uint32(min(every, intervalMax))})
 		}
 	}
@@ -193,7 +201,7 @@ func (d *Dispatcher) pace() {
 	d.group.View(func(s fsm.View) {
 		p.queues, now, version = s.Unfinished(p.queues[:0]), s.Clock().LeaseMillis, s.Version()
 	})
-	brake, paces := p.plan(room, now)
+	brake, paces := p.plan(room, version, now)
 	if brake == nil {
 		return
 	}
@@ -225,6 +233,6 @@ func (d *Dispatcher) logSlowed() bool {
 		}
 	}
 	log("a queue is paced, because failed and unacked messages fill the memory: repair its workers, or see ferry explain", paced)
-	log("a length limit waits, because dead letters fill the memory: consume or purge them, or see ferry explain", trims)
+	log("a length limit waits, because dead letters fill the memory: consume them, or see ferry explain", trims)
 	return len(paced)+len(trims) > 0
 }

@@ -68,7 +68,7 @@ func TestPacedQueuesShareATrickleThatSlowsWithTheRoom(t *testing.T) {
 		{50, 1, 5000}, {2000, 1, 200_000}, {2000, pacedReserve, 2_000_000},
 	} {
 		p := pacer{queues: spread(c.queues, failing(tried, 0))}
-		brake, paces := p.plan(spare{tried/marginPart - c.lacks, tried, pacedReserve}, pacedNow)
+		brake, paces := p.plan(spare{tried/marginPart - c.lacks, tried, pacedReserve}, 9, pacedNow)
 		require.Equal(t, c.every, brake.EveryMillis, "%+v", c)
 		require.Len(t, paces, int(c.queues))
 		require.Equal(t, min(c.every, intervalMax), paces[0].(*command.Pace).EveryMillis)
@@ -78,12 +78,12 @@ func TestPacedQueuesShareATrickleThatSlowsWithTheRoom(t *testing.T) {
 
 func TestOneFailureProlongsThePacingOfAllFailingQueues(t *testing.T) {
 	p, room := pacer{queues: spread(100, failing(40<<20, 0))}, spare{reserve: pacedReserve}
-	p.plan(room, pacedNow+1)
-	brake, paces := p.plan(room, pacedNow+5000)
+	p.plan(room, 9, pacedNow+1)
+	brake, paces := p.plan(room, 9, pacedNow+5000)
 	require.NotNil(t, brake)
 	require.Empty(t, paces, "so it runs out after a repair")
 	p.queues[7].FailedAt = pacedNow + 5500
-	_, paces = p.plan(room, pacedNow+6000)
+	_, paces = p.plan(room, 9, pacedNow+6000)
 	require.Len(t, paces, 100)
 }
 
@@ -100,7 +100,7 @@ func TestBesideABadDeployOnlyQueuesAboveTheirShareArePaced(t *testing.T) {
 		"repaired, with its old leases":      {fsm.Unfinished{Leased: 50_000, AckedAt: pacedNow}, false},
 	} {
 		p := pacer{queues: append(spread(50, failing(40<<20, 0)), spread(1, c.poller)...)}
-		_, paces := p.plan(spare{reserve: pacedReserve}, pacedNow)
+		_, paces := p.plan(spare{reserve: pacedReserve}, 9, pacedNow)
 		require.Equal(t, c.paced, len(paces) > 50, name)
 	}
 }
@@ -108,8 +108,8 @@ func TestBesideABadDeployOnlyQueuesAboveTheirShareArePaced(t *testing.T) {
 func TestAcksFromBeforeAShortageCountOnlyIfTheNextBatchesFit(t *testing.T) {
 	for queues, want := range map[uint64]uint32{5: ackedMillis, 500: 3000} {
 		p := pacer{queues: append(spread(1, failing(40<<20, 0)), spread(queues, fsm.Unfinished{Ready: 1000, AckedAt: pacedNow - 10_000})...)}
-		p.plan(spare{reserve: pacedReserve}, pacedNow)
-		brake, _ := p.plan(spare{reserve: pacedReserve}, pacedNow+3000)
+		p.plan(spare{reserve: pacedReserve}, 9, pacedNow)
+		brake, _ := p.plan(spare{reserve: pacedReserve}, 9, pacedNow+3000)
 		require.Equal(t, want, brake.AckedMillis)
 	}
 }
