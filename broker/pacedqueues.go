@@ -13,7 +13,7 @@ import (
 // While failures, leases and dead letters fill the memory, the dispatcher slows queues: it paces them, or lets their
 // trims wait (dispatch/pace.go). That can be thousands of queues with one cause. This file tells the operator.
 
-const trimText = "only one old message becomes a dead letter for each new one"
+const trimText = "its old messages become dead letters when there is room"
 
 func pacedText(millis uint32) string {
 	return fmt.Sprintf("workers get one untried message for each ack, and without acks one every %v", time.Duration(millis)*time.Millisecond)

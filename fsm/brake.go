@@ -13,7 +13,7 @@ import (
 //
 //  1. A queue without a recent ack gets only a window of leases. Then it is paced until it has an ack or fewer leases.
 //  2. The paced queues get their tokens in turn, so that many of them grow no faster than a few.
-//  3. A length limit makes only one dead letter for each new message. The rest of its backlog waits.
+//  3. A length limit makes only one dead letter for each new message, and none above twice the limit. The rest waits.
 //  4. The brake ends unless the leader repeats its command.
 
 // brake is the last command.Brake, with times on the lease clock. It is zero while the shard does not brake.

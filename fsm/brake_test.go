@@ -168,10 +168,10 @@ func TestALoweredLimitWaitsForTheEndOfTheBrake(t *testing.T) {
 	d.setRules("q", api.QueueRules{MaxReady: api.LimitOf(20)})
 	require.Equal(t, Slowed{WaitsToTrim: true}, d.slowed("q"))
 	d.step(0, &command.Publish{OpHeader: d.op(), Queue: "q", Count: 3, Records: testRecords(3, 4)})
-	require.EqualValues(t, 3, d.queue("q.dlq").Ready)
+	require.Zero(t, d.queue("q.dlq").Ready)
 
 	for range brakeMillis / brakeLookMillis {
-		require.EqualValues(t, 100, d.queue("q").Ready)
+		require.EqualValues(t, 103, d.queue("q").Ready)
 		at, _ := d.s.NextDeadline()
 		require.Equal(t, d.lease+brakeLookMillis, at.LeaseMillis)
 		d.step(brakeLookMillis)
@@ -203,6 +203,10 @@ func TestRoutineTrimsAndDeletingLimitsNeverWait(t *testing.T) {
 	d.step(0, &command.Publish{OpHeader: d.op(), Queue: "full", Count: 500, Records: testRecords(500, 4)})
 	require.EqualValues(t, 100, d.queue("full").Ready)
 	require.Empty(t, d.s.SlowedQueues())
+
+	d.setRules("full", api.QueueRules{MaxReady: api.LimitOf(60)})
+	d.step(0, &command.Publish{OpHeader: d.op(), Queue: "full", Count: 500, Records: testRecords(500, 4)})
+	require.EqualValues(t, 100, d.queue("full").Ready, "a queue near its limit does not grow")
 }
 
 func TestAnUnusedQueueThatWaitsToTrimEndsAfterTheBrake(t *testing.T) {
@@ -260,4 +264,12 @@ func TestOnlyTheTrimsOfANewLimitCountForTheBrake(t *testing.T) {
 
 	d.ok(&command.QueueOptions{OpHeader: d.op(), Queue: "q", Change: api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(5)}}}})
 	require.True(t, trimmed())
+}
+
+func TestWhileAShardBrakesOnlyQueuesWithARecentAckKeepDetails(t *testing.T) {
+	d := newBrakeDriver(t, 10, "q")
+	d.step(0, slowBrake)
+	require.False(t, d.s.keepsDetails(d.s.queueNamed("q")))
+	d.settleDelivered(d.step(0, &command.Take{OpHeader: d.op(), Queue: "q", MaxMessages: 1, QueueLease: true}), 1, api.ActionAck)
+	require.True(t, d.s.keepsDetails(d.s.queueNamed("q")))
 }

@@ -92,7 +92,7 @@ func (m *message) leaveQueue(name string) {
 
 // keepsDetails reports whether a failure in q has room for more than a short history.
 func (s *view) keepsDetails(q *queue) bool {
-	if q.pace != nil { // the memory is short already, and retries need no token
+	if q.pace != nil || s.hasWindow(q) { // the memory is short already, and retries and prefetched messages need no token
 		return false
 	}
 	limit := int64(s.bounds.History)

@@ -39,9 +39,13 @@ func (m *Model) noteAck(q *queue) {
 	q.ackedAt = onlyIf(m.version >= 10, m.clock.LeaseMillis)
 }
 
-func (m *Model) atWindow(q *queue) bool {
+func (m *Model) hasWindow(q *queue) bool {
 	recent := q.ackedAt != 0 && m.brake.at-q.ackedAt < int64(m.brake.AckedMillis)
-	return m.brake.on() && !recent && q.leaseCount() >= int(m.brake.Window)
+	return m.brake.on() && !recent
+}
+
+func (m *Model) atWindow(q *queue) bool {
+	return m.hasWindow(q) && q.leaseCount() >= int(m.brake.Window)
 }
 
 // stopsAtWindow paces a queue that is about to deliver a message, if it must. It reports whether the message waits.

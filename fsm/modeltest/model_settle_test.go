@@ -226,7 +226,7 @@ func (m *Model) endLease(msg *message, e ending) {
 	q.failed += onlyIf(m.version >= 6 && (e.failed || e.outcome == downstream || e.destination == dead), uint64(1))
 	if e.recorded {
 		// The budget for details is none, or more than a test can use. The only long errors are single lines.
-		if m.version >= 8 && (m.bounds.History == 0 || q.pace.due != 0) {
+		if m.version >= 8 && (m.bounds.History == 0 || q.pace.due != 0 || m.hasWindow(q)) {
 			if n := len(e.text); n > 256 {
 				e.text = e.text[:126] + "…" + e.text[n-126:]
 			}
