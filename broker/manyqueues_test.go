@@ -110,7 +110,7 @@ func TestALoweredLimitWaitsUntilItsDeadLettersLeave(t *testing.T) {
 		s.declare("full", client.QueueSettings{}, client.QueueOptions{MaxReady: new(uint64(10))})
 		limit := client.OptionsChange{SetRules: client.QueueRules{MaxReady: api.LimitOf(10)}}
 		for _, queue := range queues {
-			require.NoError(t, s.near.ChangeQueueOptions(t.Context(), queue, limit))
+			require.NoError(t, s.near.ChangeQueue(t.Context(), queue, client.QueueChange{OptionsChange: limit}))
 		}
 		time.Sleep(time.Minute)
 		require.Empty(t, s.a.Alarms(0))

@@ -321,7 +321,9 @@ func headroom(free, stored int64) int64 { return min((stored+free)/headroomPart,
 
 // queueWork returns the heap that large backlogs and failures leave to the queues themselves. Once these are used,
 // a snapshot copies them, and the console and the doors keep a record of each.
-func (o Options) queueWork(u Usage) int64 { return min(queueWorkTimes*u.Queues, o.Memory/queueWorkPart) }
+func (o Options) queueWork(u Usage) int64 {
+	return min(queueWorkTimes*u.Queues, o.Memory/queueWorkPart)
+}
 
 // weighsOnHeap reports whether messages take so much memory that a full heap is their doing too.
 func (o Options) weighsOnHeap(messages int64) bool {
