@@ -25,7 +25,7 @@ func (p *program) memory(t *testing.T, field string) (bytes int) {
 // The steps are those of "Out of memory" in docs/operations/recovery.md. The test kills in place of the kernel.
 func TestANodeThatWasKilledForMemoryStartsAgain(t *testing.T) {
 	const queues, messages, container = 400, 1000, 80 << 20 // the letters of so small queues are not packed
-	o, p, _ := smallNode(t, "--machine-version", "9") // later ones let the limit wait
+	o, p, _ := smallNode(t, "--machine-version", "9")       // later ones let the limit wait
 	run := func(in string, args ...string) ran {
 		r := o.ferry(t, in, append(args, "--timeout", patience)...)
 		require.Equal(t, ExitOK, r.code, r.err)
