@@ -66,15 +66,21 @@ func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Findi
 	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s), unroutableMessages(s),
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
 		requeueLoops(ctx, conn, s, f.redeliveries), standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
-	asked := 0
+	asked, read := 0, 0
 	for _, q := range s.Queues {
 		if q.Letters() > 0 {
 			dead := deadLetters(q, s)
-			if r := f.losses[strings.TrimSuffix(q.Name, api.DeadLetterSuffix)].dead; r.count > 0 && q.IsDeadLetters() {
-				dead.Aside = "the last " + words.Ago(s.At.Sub(r.last))
+			source := strings.TrimSuffix(q.Name, api.DeadLetterSuffix)
+			if l := f.losses[source]; l.dead.count > 0 && q.IsDeadLetters() {
+				ago := s.At.Sub(l.dead.last)
+				dead.Aside = "the last " + words.Ago(ago)
 				if asked < askMax && s.MayLook(q.Name) {
 					asked++
-					dead.Detail = newestDeadLetter(ctx, conn, q.Name, s.At.Sub(r.last))
+					if read < newestMax && !s.At.Before(l.newest.due) {
+						read += l.newest.search(ctx, conn, q.Name, s.At, ago)
+						f.losses[source] = l
+					}
+					dead.Detail = l.newest.text
 				}
 			}
 			all = append(all, dead)

@@ -22,8 +22,9 @@ const (
 	lossShown   = time.Hour
 	missedShown = 24 * time.Hour // nothing else shows that a subscription lacks messages
 
-	newestMax    = 1000        // dead letters among which the newest is searched
+	newestMax    = 1000        // dead letters among which the newest is searched; a sample then reads no further queue
 	newestWithin = time.Minute // before the sample that has counted it
+	newestRest   = time.Minute // of a queue after a search through newestMax, and less after a shorter one
 )
 
 // rise is the growth of a counter since it last stood still for long.
@@ -41,7 +42,16 @@ func (r *rise) add(now, before uint64, at time.Time, shown time.Duration) {
 	}
 }
 
-type losses struct{ dead, overflowed, missed rise }
+type losses struct {
+	dead, overflowed, missed rise
+	newest                   newestLetter
+}
+
+// newestLetter describes the last dead letter of a queue. A search makes 3 KB of garbage for each letter that it reads.
+type newestLetter struct {
+	text string
+	due  time.Time // of the next search
+}
 
 // Note records what a queue has lost since the last sample. before is nil if that did not have the
 // queue although it may have existed.
@@ -55,6 +65,9 @@ func (f *Finder) Note(q, before *client.QueueInfo, at time.Time) {
 	l.dead.add(q.Dead, before.Dead, at, lossShown)
 	l.overflowed.add(q.Overflowed, before.Overflowed, at, lossShown)
 	l.missed.add(q.Missed, before.Missed, at, missedShown)
+	if l.dead.count == 0 {
+		l.newest = newestLetter{}
+	}
 	switch {
 	case l == losses{}:
 		delete(f.losses, q.Name)
@@ -150,9 +163,9 @@ func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
 	return []Finding{f}
 }
 
-// newestDeadLetter describes the last message of a dead-letter queue, which was counted so long ago.
-func newestDeadLetter(ctx context.Context, conn *client.Conn, queue string, ago time.Duration) string {
-	last, seen := client.BrowsedMessage{}, 0
+// search finds the last message of a dead-letter queue, which was counted so long ago. It returns how many it has read.
+func (n *newestLetter) search(ctx context.Context, conn *client.Conn, queue string, now time.Time, ago time.Duration) (seen int) {
+	var last client.BrowsedMessage
 	for m, err := range conn.Browse(ctx, queue, client.Filter{YoungerThan: (ago + newestWithin).Round(time.Second)}, client.Stale()) {
 		if seen++; err != nil || seen > newestMax {
 			break
@@ -161,8 +174,9 @@ func newestDeadLetter(ctx context.Context, conn *client.Conn, queue string, ago 
 			last = m
 		}
 	}
-	if last.Death == nil {
-		return ""
+	*n = newestLetter{due: now.Add(newestRest * time.Duration(seen) / newestMax)}
+	if last.Death != nil {
+		n.text = fmt.Sprintf("The last is %v: “%s”", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
 	}
-	return fmt.Sprintf("The last is %v: “%s”", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
+	return seen
 }
