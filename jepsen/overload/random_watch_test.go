@@ -26,6 +26,8 @@ type watch struct {
 	mu       sync.Mutex
 	seen     sights
 	timeline []string
+
+	answered time.Time // the last status; only lookAtStatus uses it
 }
 
 type sights struct {
@@ -42,7 +44,7 @@ const rowEvery = 4 * time.Second
 
 // startWatch watches until dismissClients. The end of a node ends the clients.
 func startWatch(v *service) *watch {
-	w := &watch{service: v, began: time.Now(), stalled: stalledTime()}
+	w := &watch{service: v, began: time.Now(), answered: time.Now(), stalled: stalledTime()}
 	every := func(pause time.Duration, look func()) {
 		v.background(func() error {
 			for ctx := v.ctx; sleep(ctx, pause); {
@@ -85,11 +87,18 @@ func (w *watch) lookAtProcesses() {
 	}
 }
 
+// lookAtStatus fails the load if the status has no answer for so long that it could hide a lasting alarm.
 func (w *watch) lookAtStatus() {
-	info, err := w.admin.Cluster(w.ctx)
-	if err != nil { // the neighbours notice a node that does not answer
+	ctx, cancel := context.WithTimeout(w.ctx, lastingAlarm)
+	defer cancel()
+	info, err := w.admin.Cluster(ctx)
+	if err != nil {
+		if time.Since(w.answered) >= lastingAlarm {
+			w.cancel(fmt.Errorf("no status for %v: %w", lastingAlarm, err))
+		}
 		return
 	}
+	w.answered = time.Now()
 	g := info.Groups[0]
 	w.update(func(s *sights) {
 		noteFirst(&s.held, len(g.Held) > 0)
