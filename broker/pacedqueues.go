@@ -11,7 +11,8 @@ import (
 )
 
 // While failures, leases and dead letters fill the memory, the dispatcher slows queues: it paces them, or lets their
-// trims wait (dispatch/pace.go). That can be thousands of queues with one cause. This file tells the operator.
+// trims wait (dispatch/pace.go). That can be thousands of queues with one cause. This file has the texts
+// that name the cause.
 
 const trimText = "its old messages become dead letters when there is room"
 

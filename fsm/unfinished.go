@@ -69,8 +69,8 @@ type Unfinished struct {
 
 	Kept    uint64 // its retries and dead letters, also the forwarded ones
 	Lacking uint64 // the acks that would outweigh its recent failures, beyond those that its leases may bring
+	Fails   bool   // Lacking is more than chance, or than the window of the brake allows
 	Rises   bool   // its leases become more, and acks do not outweigh that
-	Fails   bool   // that is more than chance, or than the window of the brake allows
 
 	AckedAt, FailedAt, TrimmedAt int64 // on the lease clock; 0: never. A trim that waits counts as made now.
 

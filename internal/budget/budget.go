@@ -141,7 +141,7 @@ type Share struct {
 	logFull atomic.Bool
 	written atomic.Int64 // see Mark
 
-	// What the other nodes have reported, while this one leads.
+	// The reports of the other nodes, while this node leads.
 	others     atomic.Uint32 // a Shortage
 	othersHeap atomic.Int64  // see HeapCapacity
 	othersRoom atomic.Pointer[measured]

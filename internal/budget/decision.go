@@ -307,8 +307,8 @@ func withHistoriesOf(u Usage) int64 { return u.Messages + u.Histories }
 func bodiesOf(u Usage) int64        { return u.Bodies }
 func storedOf(u Usage) int64        { return u.Stored }
 
-// usableDisk returns how much of a node's free disk space a replica may use that stores own bytes of all. It may use
-// all of it up to an equal share of what the backlogs can take.
+// usableDisk returns the part of a node's free disk space that a replica may use. The replica stores own bytes, and
+// the node all bytes. A replica above an equal share must leave the headroom to the others.
 func (o Options) usableDisk(free, own, all int64, replicas int) int64 {
 	if replicas <= 1 || free >= plenty || o.FillDisk {
 		return free

@@ -11,7 +11,7 @@
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
 //
 // The files random_*.go draw an overload from a seed, and run it beside five healthy neighbours on nodes in
-// cgroups, for make test-overload-random. They need root. random_load_test.go draws, and random_test.go judges.
+// cgroups, for make test-overload-random. They need root. random_load_test.go draws a load, and random_test.go checks it.
 // make test-overload-kept runs the loads in testdata/kept, which have once failed.
 //
 // lettercost_test.go measures what dead letters cost, for make bench-letters.

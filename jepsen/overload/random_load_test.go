@@ -12,8 +12,8 @@ import (
 	"github.com/ferrymq/ferrymq/internal/sys/memory"
 )
 
-// load describes a random overload completely, so that its JSON outlasts a change of draw. In a new field, zero
-// must mean what the kept loads did before.
+// load describes a random overload completely, so that its JSON outlasts a change of draw. The zero value of a new
+// field must leave the kept loads unchanged.
 type load struct {
 	Nodes        int
 	MiB          int  // of each node's cgroup
@@ -142,7 +142,7 @@ func (l load) withDetails(r *rand.Rand) load {
 
 func pick[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
-// fitProtocol changes what the protocol of the workers cannot do, or only at great cost.
+// fitProtocol replaces the settings that the workers' protocol does not support, or that would make it too slow.
 func (l *load) fitProtocol() {
 	pushes := l.Protocol == "amqp" || l.Protocol == "stream"
 	switch {

@@ -122,7 +122,7 @@ func (r *trial) run(t *testing.T, binary string, l load) {
 	s := startScene(t, nodes.Options{Binary: binary, Nodes: l.Nodes, Start: r.cgroups.Start, Args: []string{"--memory-limit", limit}}, trialMax)
 	s.awaitVersion(8)
 	r.watch = startWatch(newService(s, l))
-	defer r.judge()
+	defer r.report()
 
 	ctx, cancel := context.WithCancel(s.ctx)
 	var producers sync.WaitGroup
@@ -256,8 +256,8 @@ func (r *trial) account() error {
 	return nil
 }
 
-// judge ends the clients, and prints one line with the verdict.
-func (r *trial) judge() {
+// report ends the clients, and prints one line with the verdict.
+func (r *trial) report() {
 	cause := context.Cause(r.ctx)
 	if r.ended.IsZero() {
 		r.ended = time.Now()

@@ -67,7 +67,7 @@ func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
 		}
 		trims = trims || trimmed
 	}
-	if lacking <= fsm.LackingLeast && !trims { // old dead letters slow nobody
+	if lacking <= fsm.LackingLeast && !trims { // old dead letters slow no queue
 		letters = 0
 	}
 	if int64(tried+letters) <= room.reserve {

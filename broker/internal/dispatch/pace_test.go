@@ -48,7 +48,7 @@ func TestTheSumOfAllQueuesMakesAShardShort(t *testing.T) {
 		"takes that would die":          {fsm.Unfinished{Tried: 4 * mib, TakenAhead: 3 * mib}, 20 * mib, 2 * mib, true},
 		"takes of a poller that acks":   {fsm.Unfinished{Tried: 4 * mib, TakenAhead: 3 * mib, AckedAt: pacedNow}, 20 * mib, 2 * mib, false},
 		"a loader's first batch":        {fsm.Unfinished{Tried: 3 * mib, TakenAhead: mib / 4}, 2 * mib, 2 * mib, false},
-		"a backlog that nobody touches": {fsm.Unfinished{Ready: 5_000_000}, -mib, -mib, false},
+		"a backlog without any workers": {fsm.Unfinished{Ready: 5_000_000}, -mib, -mib, false},
 	} {
 		for _, n := range []uint64{1, 50, 2000} {
 			lacks := spare{c.heap, c.backlog, pacedReserve}.lacks(spread(n, c.queue), pacedNow)
