@@ -104,7 +104,10 @@ func jobsIn(answer []byte, bodyField, handleField string) (jobs []job) {
 
 func (l httpLink) take(ctx context.Context, queue string, n int, wait time.Duration) ([]job, error) {
 	answer, err := l.post(ctx, fmt.Sprintf("queues/%s/take?max=%d&wait_ms=%d", queue, n, wait.Milliseconds()), nil)
-	return jobsIn(answer, "body", "handle"), err
+	if err != nil { // a killed node leaves half an answer
+		return nil, err
+	}
+	return jobsIn(answer, "body", "handle"), nil
 }
 
 func (l httpLink) settle(ctx context.Context, _ string, jobs []job, o outcome) error {
@@ -135,7 +138,10 @@ func (l httpLink) settle(ctx context.Context, _ string, jobs []job, o outcome) e
 
 func (l sqsLink) take(ctx context.Context, queue string, n int, wait time.Duration) ([]job, error) {
 	answer, err := l.ask(ctx, "ReceiveMessage", encode(fields{"QueueUrl": "/1/" + queue, "MaxNumberOfMessages": n, "WaitTimeSeconds": int(wait.Seconds())}))
-	return jobsIn(answer, "Body", "ReceiptHandle"), err
+	if err != nil {
+		return nil, err
+	}
+	return jobsIn(answer, "Body", "ReceiptHandle"), nil
 }
 
 func (l sqsLink) settle(ctx context.Context, queue string, jobs []job, o outcome) error {
