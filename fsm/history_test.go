@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -62,7 +63,9 @@ func (w *brokenWorker) settle(queue string, times int, action api.Action, reason
 		if w.shuffle {
 			rand.New(rand.NewPCG(w.number, 0)).Shuffle(len(items), reflect.Swapper(items))
 		}
-		w.ok(&command.Settle{OpHeader: w.op(), Items: items})
+		for some := range slices.Chunk(items, api.MaxItems) {
+			w.ok(&command.Settle{OpHeader: w.op(), Items: some})
+		}
 	}
 }
 

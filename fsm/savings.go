@@ -95,7 +95,8 @@ func (q *queue) savings() savings {
 	later := func(letters uint64) uint64 { return letters - min(letters, unpacked) }
 	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes) // it leaves the index of times
 	saved.ahead = later(q.groupDeathsAhead()/groupDeathBytes) * (groupDeathBytes - packedLetterBytes)
-	saved.tried = q.triedCount() * triedBytes
+	// Retries count here also while they are ready again, unless they may be packed.
+	saved.tried = max(q.triedCount(), less(uint64(q.history.retried), uint64(c[countMessages]))) * triedBytes
 	return saved
 }
 

@@ -89,3 +89,16 @@ func TestAFewMessageGroupsDoNotRaiseTheChargeOfAWholeBacklog(t *testing.T) {
 	w.send("q", 10)
 	require.Less(t, w.charged()-before, uint64(100*500))
 }
+
+// Otherwise the retries of workers that stop would use up the room of small queues, and could raise the backlog alarm.
+func TestRetriesTakeNoMoreOfTheBacklogLimitWhenTheyAreReadyAgain(t *testing.T) {
+	for _, messages := range []int{500, 5000} { // the second are packed
+		w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+		w.create("q", messages, api.QueueOptions{})
+		untried := w.s.MessageMemory()
+		w.nack("q", 1)
+		require.EqualValues(t, messages, w.queue("q").Ready)
+		require.Less(t, w.s.MessageMemory(), 3*untried)
+		require.NoError(t, w.s.Check())
+	}
+}
