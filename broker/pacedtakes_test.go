@@ -104,18 +104,24 @@ func TestJobsThatArePutOffArePacedOnlyIfTheyDoNotFit(t *testing.T) {
 	for name, c := range map[string]struct {
 		jobs    int
 		heap    int64
-		failure error
+		failure error // nil: the worker reports none
 		paced   bool
 	}{
-		"put off":    {15_000, 8 << 20, client.Downstream(errBadDeploy), false},
-		"small heap": {15_000, 3 << 20, client.Downstream(errBadDeploy), true},
-		"too many":   {30_000, 8 << 20, client.Downstream(errBadDeploy), true},
-		"retried":    {15_000, 3 << 20, errBadDeploy, true},
+		"snoozed":                 {15_000, 8 << 20, nil, false},
+		"snoozed in a small heap": {30_000, 3 << 20, nil, true},
+		"put off":                 {15_000, 8 << 20, client.Downstream(errBadDeploy), false},
+		"small heap":              {15_000, 3 << 20, client.Downstream(errBadDeploy), true},
+		"too many":                {30_000, 8 << 20, client.Downstream(errBadDeploy), true},
+		"retried":                 {15_000, 3 << 20, errBadDeploy, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPolledJobs(t, c.jobs, func(t *testing.T, s *takeStage) {
 				s.a.o.Budget.Of(0).SetOthersHeap(c.heap)
-				_, err := s.near.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
+				_, err := s.near.Consume(t.Context(), "q", func(_ context.Context, d *client.Delivery) error {
+					if c.failure == nil {
+						d.NackAsync(nil, client.WithReason(client.ReasonUnstarted), client.WithDelay(time.Hour))
+						return nil
+					}
 					return client.RetryAfter(time.Hour, c.failure)
 				}, client.WithPrefetch(100), client.WithErrorFunc(func(error) {}))
 				require.NoError(t, err)

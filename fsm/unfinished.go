@@ -67,7 +67,7 @@ type Unfinished struct {
 	// The memory that its retries and taken messages add to MessageMemory if they die.
 	RetriesAhead, TakenAhead uint64
 
-	Kept    uint64 // its retries and dead letters, also the forwarded ones
+	Kept    uint64 // its retries, snoozed jobs and dead letters, also the forwarded ones
 	Lacking uint64 // the acks that would outweigh its recent failures, beyond those that its leases may bring
 	Fails   bool   // Lacking is more than chance, or than the window of the brake allows
 	Rises   bool   // its leases become more, and acks do not outweigh that
@@ -152,7 +152,7 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.RetriesAhead, u.TakenAhead = s.unpackedLetters(uint64(q.history.retried)), s.unpackedLetters(q.taken)
 	// A message that fails again and again, or whose letter is deleted, leaves nothing that could fill the memory.
-	u.Kept = uint64(q.history.retried) + uint64(q.parked.Len())
+	u.Kept = max(uint64(q.history.retried), q.triedCount()-u.Leased) + uint64(q.parked.Len())
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
 		u.Kept += letters.messageCount()
 	}
