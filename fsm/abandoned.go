@@ -45,9 +45,27 @@ func (q *queue) abandonsAtBack(v command.Version, m *message, delay int64) bool 
 	return delay > 0 || (protected && v.PassesAbandoned())
 }
 
-// mayExpireAtBack reports whether a message would expire if it waited as long again. If it is poison, its TTL ends it.
-func (s *view) mayExpireAtBack(m *message) bool {
-	return !m.expires.zero() && m.expires.int64()-s.steadyNow() < s.clock.WallMillis-m.wall.int64()
+// shortLifeMillis is the longest time for which messages without a TTL wait behind one that may be poison.
+const shortLifeMillis = 60 * 60 * 1000
+
+// mayExpireAtBack reports whether a message would expire if it waited as long again, or soon while the next one can
+// wait. If it is poison, its TTL ends it.
+func (s *view) mayExpireAtBack(q *queue, sequence uint64, m *message) bool {
+	if m.expires.zero() {
+		return false
+	}
+	life := m.expires.int64() - s.steadyNow()
+	return life < s.clock.WallMillis-m.wall.int64() || (s.version.SparesLeft() && life < shortLifeMillis && !q.nextExpires(sequence, m))
+}
+
+// nextExpires reports whether the message that follows one has a TTL. It may still be leased,
+// because a closing worker returns its messages in order.
+func (q *queue) nextExpires(sequence uint64, m *message) bool {
+	at, next, ready := q.readyListOf(m.subqueue).front()
+	if later := q.leased.Iter(); later.Seek(sequence) && (!ready || later.Key() < at) {
+		return !later.Value().expires.zero()
+	}
+	return ready && !next.expires.zero()
 }
 
 // abandoned adds the abandoned messages that wait for their backoff, are next in order, or have just gone to the

@@ -97,7 +97,7 @@ func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending,
 	// Backoff would delay a failure of the message, and also one of a service behind the consumer (downstream). It
 	// would not replace a delay that the consumer has named. Nor would it help with SQS (sqsDoor; a door is the
 	// protocol of a take): there a loop sets the visibility timeout to 0, which skips the backoff.
-	case e.backsOff(m) && delay == 0 && c.taker.Door != sqsDoor:
+	case e.backsOff(s.version, m) && delay == 0 && c.taker.Door != sqsDoor:
 		remedy = LoopNeedsBackoff
 	// A failure limit ignores downstream failures, so one that backoff would not delay keeps LoopNeedsPause.
 	case e.failed:

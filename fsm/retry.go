@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // This file decides when a message is tried again after its lease, and whether it keeps its position.
 
@@ -12,11 +15,11 @@ type retryPlace struct {
 
 // retryPlace returns the place of a message whose backoff is delay. A message keeps its position, unless it has
 // returned so often that it would keep the others from their turn.
-func (s *view) retryPlace(q *queue, c *consumer, m *message, e *ending, delay int64) retryPlace {
+func (s *view) retryPlace(q *queue, c *consumer, sequence uint64, m *message, e *ending, delay int64) retryPlace {
 	v := s.version
 	endless := delay == 0 && e.reason == api.ReasonMessage && q.retriesEndlessly(m)
 	switch {
-	case e.reason == api.ReasonLeft && s.mayExpireAtBack(m):
+	case e.reason == api.ReasonLeft && s.mayExpireAtBack(q, sequence, m):
 		return retryPlace{delay: delay}
 	case e.abandoned():
 		return retryPlace{delay: delay, atBack: q.abandonsAtBack(v, m, delay)}
@@ -46,9 +49,10 @@ func (s *state) putRetry(q *queue, sequence uint64, m message, p retryPlace) {
 }
 
 // backsOff reports whether the message gets the queue's backoff.
-func (e *ending) backsOff(m *message) bool {
+func (e *ending) backsOff(v command.Version, m *message) bool {
 	if e.reason == api.ReasonLeft {
-		return m.expires.zero() // it is often healthy, and must not expire while it waits
+		// It is mostly healthy. So it waits only if it keeps returning, and must not expire meanwhile.
+		return m.expires.zero() && (m.failedAttempts() >= endlessFailures || !v.SparesLeft())
 	}
 	return e.failed || e.downstream || e.abandoned()
 }
@@ -57,9 +61,9 @@ func (e *ending) backsOff(m *message) bool {
 // grows with the message's failures. A downstream failure does not raise those, so its delay grows with
 // the failed attempts instead, if grows is set. It is not set before machine version 6, or if a breaker slows the
 // attempts already. The delay of an abandoned message always grows in this way.
-func (e *ending) retryDelay(q *queue, m *message, grows bool) int64 {
+func (e *ending) retryDelay(v command.Version, q *queue, m *message, grows bool) int64 {
 	switch {
-	case e.delay != 0 || !e.backsOff(m):
+	case e.delay != 0 || !e.backsOff(v, m):
 		return int64(e.delay)
 	case e.downstream && grows, e.abandoned():
 		return retryDelay(&q.settings, m, m.failedAttempts())

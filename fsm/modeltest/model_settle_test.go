@@ -112,11 +112,24 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 		case api.ReasonDownstream:
 			e.outcome = downstream
 		case api.ReasonLeft:
-			e.retryDelay = held.expires == 0
-			e.stays = held.expires != 0 && held.expires-m.clock.SteadyMillis < m.clock.WallMillis-held.enqueued
+			e.retryDelay = held.expires == 0 && (m.version < 10 || min(held.attempts, held.forgotten+uint32(len(held.history))+1) >= 10)
+			life := held.expires - m.clock.SteadyMillis
+			soon := m.version >= 10 && life < 3_600_000 && !held.holder.queue.nextExpires(held)
+			e.stays = held.expires != 0 && (soon || life < m.clock.WallMillis-held.enqueued)
 		}
 	}
 	m.endLease(held, e)
+}
+
+// nextExpires reports whether the first message that is ready beside a leased one, or leased behind it, has a TTL.
+func (q *queue) nextExpires(held *message) bool {
+	for _, msg := range q.messages {
+		waits := msg.status == ready && msg.subqueue == held.subqueue && !msg.aside && msg.reservedFor == nil
+		if waits || (msg.status == leased && msg.seq > held.seq) {
+			return msg.expires != 0
+		}
+	}
+	return false
 }
 
 // unread ends the lease of a message that the consumer did not get.

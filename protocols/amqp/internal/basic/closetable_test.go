@@ -33,6 +33,8 @@ celery-stops            abc      abc            abc      abc     abc            
 batch-after-cancel      abc      abc/XY         abc/XY   abc/XY  abc               abc/XY           abc/XY
 request-with-ttl        abc      bca            bca      bca     bca               abc              abc
 poison-with-ttl         -        abc            abc      abc     abc               -                -
+request-before-mails    abc      abc            abc      abc     abc               abc              abc
+two-restarts            abc      abc            abc      abc     abc               abc              abc
 get                     abc      abc            abc      abc     abc               abc              abc
 `
 
@@ -59,8 +61,10 @@ const closeLives = 11
 var closePrograms = map[string]struct {
 	jobs    string
 	headers amqp.Table
-	ttl     bool // shorter than the backoff; otherwise a restart outlasts the backoff
-	second  bool // each life begins with a job of another queue
+	ttl     string // the jobs that have a TTL of ten minutes
+	hasty   bool   // the backoff is an hour; otherwise a restart outlasts it
+	second  bool   // each life begins with a job of another queue
+	lives   int    // 0: closeLives
 	life    func(*worker)
 }{
 	"raises":                 {jobs: "Xabc", life: (*worker).workUntilPoison},
@@ -94,9 +98,11 @@ var closePrograms = map[string]struct {
 			}
 		}
 	}},
-	"request-with-ttl": {jobs: "abc", ttl: true, second: true, life: (*worker).start},
-	"poison-with-ttl":  {jobs: "Xabc", ttl: true, second: true, life: (*worker).workUntilPoison},
-	"get":              {jobs: "abc", life: func(w *worker) { w.get() }},
+	"request-with-ttl":     {jobs: "abc", ttl: "abc", hasty: true, second: true, life: (*worker).start},
+	"poison-with-ttl":      {jobs: "Xabc", ttl: "Xabc", hasty: true, second: true, life: (*worker).workUntilPoison},
+	"request-before-mails": {jobs: "abc", ttl: "a", hasty: true, second: true, life: (*worker).start},
+	"two-restarts":         {jobs: "abc", hasty: true, second: true, lives: 2, life: (*worker).start},
+	"get":                  {jobs: "abc", life: func(w *worker) { w.get() }},
 }
 
 func TestTheRuleForCloses(t *testing.T) {
@@ -126,26 +132,29 @@ func runCloses(t *testing.T, node *amqptest.Node, row, column string) string {
 	job, backoff := amqp.Publishing{Headers: amqp.Table{}}, `"1ms"`
 	maps.Copy(job.Headers, p.headers)
 	maps.Copy(job.Headers, q.headers)
-	if p.ttl {
-		job.Expiration, backoff = "600000", `"1h"`
+	if p.hasty {
+		backoff = `"1h"`
 	}
 	w.declare(w.queue, q.arguments)
 	if q.policy != "" {
 		w.setPolicy(strings.ReplaceAll(q.policy, "BACKOFF", backoff))
 	}
 	for _, letter := range p.jobs {
-		job.Body = []byte{byte(letter)}
+		job.Body, job.Expiration = []byte{byte(letter)}, ""
+		if strings.ContainsRune(p.ttl, letter) {
+			job.Expiration = "600000"
+		}
 		w.publish(job)
 	}
 	first := w.withQueue(".first", nil)
-	for range closeLives {
+	for range cmp.Or(p.lives, closeLives) {
 		if p.second {
 			first.send("o")
 			w.must(w.expect(w.consume(first.queue, "first", false), "o").Ack(false))
 		}
 		p.life(w)
 		w.reopen()
-		if !p.ttl && w.info().Retrying > 0 {
+		if !p.hasty && w.info().Retrying > 0 {
 			w.eventually("the backoff ends", func() bool { return w.info().Retrying == 0 })
 		}
 	}
