@@ -27,8 +27,8 @@ import (
 //  4. A connection that may ack has no streaks. An early answer invites a publish that may be blocked, and the acks
 //     that would end the block would wait behind it in the socket.
 //  5. Producers throttle themselves by the message count. So a publish must lie between two equal declarations,
-//     but at most one that can reach their queue. The count includes the publishes that the streak has sent straight
-//     to the queue.
+//     but at most one that can reach their queue. The count includes the publishes that the streak has sent to the
+//     queue, straight or by its own bindings.
 
 const (
 	// exactRepeats is how many repeated declarations of a streak wait for the cluster. Short programs get exact counts.
@@ -51,7 +51,7 @@ type streak struct {
 	mu         sync.Mutex
 	known      map[string]*repeatable // by keyOf
 	queues     []*repeatable          // those that declare a queue
-	sent       map[string]uint64      // for each declared queue, the publishes to it through the default exchange
+	sent       map[string]uint64      // for each declared queue, the publishes that lead to it
 	publishes  uint64
 	repeats    uint64
 	inBatch    bool // a publish has come since the last declaration
@@ -152,15 +152,35 @@ func (ch *openChannel) notePublish(publish *command) {
 		}
 	}
 	s.inBatch = true
-	if m.Exchange == "" {
-		queue := vhost.Clean(m.RoutingKey)
-		if _, declared := s.sent[queue]; declared {
+	for queue := range s.sent {
+		if s.leadsTo(m, queue) {
 			s.sent[queue]++
 		}
 	}
 	if s.unanswered == 0 && !ch.conn.owesNothing() {
 		s.owe(publish)
 	}
+}
+
+// leadsTo reports whether the default exchange or a binding of the streak leads a publish to a queue.
+func (s *streak) leadsTo(m *frame.BasicPublish, queue string) bool {
+	if m.Exchange == "" {
+		return vhost.Clean(m.RoutingKey) == queue
+	}
+	bound, fanout := false, m.Exchange == "amq.fanout"
+	for _, r := range s.known {
+		switch d := r.method.(type) {
+		case *frame.ExchangeDeclare:
+			fanout = fanout || (d.Exchange == m.Exchange && d.Type == "fanout")
+		case *frame.QueueBind:
+			if d.Exchange == m.Exchange && vhost.Clean(d.Queue) == queue {
+				if bound = true; mayMatch(d.RoutingKey, m.RoutingKey) {
+					return true
+				}
+			}
+		}
+	}
+	return bound && fanout
 }
 
 // canReach reports whether a publish may go to a queue. One through an exchange may go anywhere, unless the streak

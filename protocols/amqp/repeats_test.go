@@ -221,6 +221,37 @@ func TestAnEarlyAnswerCountsThePublishesToItsOwnQueue(t *testing.T) {
 	}
 }
 
+func TestAnEarlyAnswerCountsThePublishesThatItsBindingsLeadToTheQueue(t *testing.T) {
+	for kind, x := range map[string]struct{ exchanges, bindings, keys [2]string }{
+		"direct": {[2]string{"x", "x"}, [2]string{"a", "b"}, [2]string{"a", "b"}},
+		"topic":  {[2]string{"x", "x"}, [2]string{"a.*", "b.#"}, [2]string{"a.1", "b"}},
+		"fanout": {[2]string{"x", "y"}, [2]string{"a", "b"}, [2]string{}},
+	} {
+		withScene(t, 10, func(s *scene) {
+			s.failDeclarations()
+			c, queues := s.connect(frame.ConnectionTuneOk{}), []*frame.QueueDeclare{declareA, declareB}
+			for i, q := range queues {
+				c.isEarly(&frame.ExchangeDeclare{Exchange: x.exchanges[i], Type: kind})
+				c.isEarly(q)
+				c.isEarly(&frame.QueueBind{Queue: q.Queue, Exchange: x.exchanges[i], RoutingKey: x.bindings[i]})
+			}
+			var counts []uint32 // of the first queue; the fake cluster routes nothing
+			for range exactRepeats {
+				for i, q := range queues {
+					c.send(1, q)
+					if n := next[*frame.QueueDeclareOk](c, 1).MessageCount; i == 0 {
+						counts = append(counts, n)
+					}
+					m := &frame.BasicPublish{Exchange: x.exchanges[i], RoutingKey: x.keys[i]}
+					c.write(frame.AppendContent(method(1, m), 1, nil, []byte("x"), frameMax))
+				}
+			}
+			last := counts[len(counts)-3:]
+			require.Equal(s, []uint32{last[0], last[0] + 1, last[0] + 2}, last, kind)
+		})
+	}
+}
+
 func TestADeclarationIsRepeatedWithItsArgumentsInAnyOrder(t *testing.T) {
 	withStreak(t, func(s *scene, c *rawClient) {
 		for i, names := range [][2]string{{"x", "y"}, {"y", "x"}, {"x", "y"}} {
