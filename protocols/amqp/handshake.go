@@ -151,7 +151,7 @@ func (h *handshake) run(s *socket, keepOpen func() bool) (*connection, error) {
 
 func (h *handshake) checkProtocol() error {
 	header := make([]byte, len(frame.Protocol))
-	if _, err := io.ReadFull(h.nc, header); err != nil || string(header) == frame.Protocol {
+	if _, err := io.ReadFull(h.nc, header); err != nil || string(header) == frame.Protocol || string(header) == protocol09 {
 		return err
 	}
 	_, _ = io.WriteString(h.nc, frame.Protocol) // the connection ends in any case
@@ -163,6 +163,9 @@ func (h *handshake) checkProtocol() error {
 	}
 	return errors.New("the client does not speak AMQP 0-9-1")
 }
+
+// protocol09 is the header of AMQP 0-9. Libraries of Perl and Haskell send it and speak 0-9-1, which RabbitMQ accepts.
+const protocol09 = "AMQP\x01\x01\x00\x09"
 
 // tlsHandshake is the first byte that a client with TLS sends.
 const tlsHandshake = 0x16

@@ -58,6 +58,14 @@ func TestOtherProtocolsGetTheHeaderOf091(t *testing.T) {
 	})
 }
 
+func TestTheHeaderOf09CountsAs091(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.dial()
+		c.write([]byte("AMQP\x01\x01\x00\x09"))
+		next[*frame.ConnectionStart](c, 0)
+	})
+}
+
 func TestBadLoginsAreRefusedAndAuditedWithoutTheirSecret(t *testing.T) {
 	_, secret := access.NewToken("app", time.Now(), time.Time{})
 	token := secret.Reveal()
