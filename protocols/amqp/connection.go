@@ -76,6 +76,7 @@ type connection struct {
 	endsAtLoss atomic.Bool
 
 	saidGoodbye atomic.Bool     // the client can read why the connection ends
+	unanswered  atomic.Bool     // the door has ended it, and no close-ok has come
 	deaf        <-chan struct{} // closed at the first publish after that, unless the client must read
 	markDeaf    context.CancelFunc
 
@@ -178,7 +179,7 @@ func (c *connection) run() {
 	c.closeSession()
 	c.sayGoodbye(read)
 	c.linger(read)
-	_ = c.nc.Close()
+	c.closeSocket()
 	running.Wait()
 	c.setBlocked("") // for the metric; nothing is sent any more
 }
@@ -218,7 +219,9 @@ func (c *connection) requestClose() {
 
 // fail closes the connection with an error. Only the first counts. It does not block.
 func (c *connection) fail(e *frame.Error, cause frame.ID) {
-	c.failure.CompareAndSwap(nil, &failure{e, cause})
+	if c.failure.CompareAndSwap(nil, &failure{e, cause}) {
+		c.unanswered.Store(true)
+	}
 	c.hurry()
 	c.end()
 }
@@ -344,6 +347,15 @@ func (c *connection) linger(read <-chan struct{}) {
 	case <-c.port.stopping.Done():
 	case <-time.After(lingerTimeout):
 	}
+}
+
+// closeSocket resets the socket of a publisher that may never read, as RabbitMQ does. Its next publish then fails.
+// After an orderly end, its kernel would accept that publish, and it would be lost in silence.
+func (c *connection) closeSocket() {
+	if tcp, ok := c.socket.Conn.(*net.TCPConn); ok && c.unanswered.Load() && !c.mustRead.Load() && !c.requested.Load() {
+		_ = tcp.SetLinger(0) // fails only if it is closed
+	}
+	_ = c.nc.Close()
 }
 
 // closeWrite lets the client see the end of the socket, behind all that was written.

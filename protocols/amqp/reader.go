@@ -40,7 +40,7 @@ func (r *patientReader) Read(b []byte) (int, error) {
 	return r.nc.Read(b)
 }
 
-// awaitCloseOk discards frames until connection.close-ok or the end of the socket. It passes each other
+// awaitCloseOk discards frames until connection.close-ok or the end of the socket. It passes each
 // frame to discard. Closing a socket with unread bytes resets it, and the client could then miss
 // the last frames.
 func awaitCloseOk(frames *frame.Reader, nc net.Conn, discard func(frame.Frame)) {
@@ -49,10 +49,12 @@ func awaitCloseOk(frames *frame.Reader, nc net.Conn, discard func(frame.Frame)) 
 		if _, garbled := errors.AsType[*frame.Error](err); garbled {
 			_, _ = io.Copy(io.Discard, nc)
 		}
-		if err != nil || is[*frame.ConnectionCloseOk](f) {
+		if err != nil {
 			return
 		}
-		discard(f)
+		if discard(f); is[*frame.ConnectionCloseOk](f) {
+			return
+		}
 	}
 }
 
@@ -72,6 +74,7 @@ func (c *connection) read() {
 		case !c.isEnding():
 			err = c.handle(f)
 		case is[*frame.ConnectionCloseOk](f): // another goroutine has ended the connection meanwhile
+			c.discard(f)
 			return
 		default:
 			c.discard(f)
@@ -83,6 +86,7 @@ func (c *connection) read() {
 		case err != nil:
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				c.logEnd("missed heartbeats from the client, whose interval is " + c.heartbeat.String())
+				c.unanswered.Store(true)
 			}
 			c.lose()
 			return
@@ -97,6 +101,8 @@ func (c *connection) discard(f frame.Frame) {
 	switch {
 	case is[*frame.ConnectionClose](f):
 		c.requestClose()
+	case is[*frame.ConnectionCloseOk](f):
+		c.unanswered.Store(false)
 	case is[*frame.BasicPublish](f):
 		c.port.metrics.discarded.Inc()
 		if c.port.stopping.Err() != nil {
