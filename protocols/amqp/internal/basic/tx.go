@@ -19,7 +19,8 @@ type transaction struct {
 	deliverer *deliverer
 	settler   *settler
 
-	tx        *client.Tx // nil while it is empty
+	full      []*client.Tx // earlier parts of one without publishes, with api.MaxItems settles each
+	tx        *client.Tx   // nil while it is empty
 	publishes []txPublish
 	settles   []unacked
 	bytes     int // of the messages
@@ -53,11 +54,14 @@ func (t *transaction) publish(route *client.Route, mandatory bool) error {
 }
 
 func (t *transaction) settle(list []unacked, how action) error {
-	t.settles = append(t.settles, list...)
-	t.deliverer.setUncommitted(t.settles)
 	for i := range list {
+		if len(t.settles)+i == (len(t.full)+1)*api.MaxItems {
+			t.full, t.tx = append(t.full, t.tx), nil
+		}
 		how.addTo(t.open(), &list[i])
 	}
+	t.settles = append(t.settles, list...)
+	t.deliverer.setUncommitted(t.settles)
 	return t.checkItems()
 }
 
@@ -69,13 +73,14 @@ func (t *transaction) open() *client.Tx {
 }
 
 func (t *transaction) checkItems() error {
-	if len(t.publishes)+len(t.settles) > api.MaxItems {
-		return frame.Errorf(frame.PreconditionFailed, "a transaction may have %d publishes and acks: commit more often", api.MaxItems)
+	if len(t.publishes) > 0 && len(t.publishes)+len(t.settles) > api.MaxItems {
+		return frame.Errorf(frame.PreconditionFailed, "a transaction that publishes may have %d publishes and acks: commit more often", api.MaxItems)
 	}
 	return nil
 }
 
-// commit applies all or nothing, and returns the mandatory messages that no queue got.
+// commit applies all or nothing of each part, and returns the mandatory messages that no queue got. After an error
+// the channel closes, which returns the messages of the remaining parts to their queues.
 func (t *transaction) commit(ctx context.Context) error {
 	if t == nil {
 		return errNoTransaction
@@ -84,7 +89,13 @@ func (t *transaction) commit(ctx context.Context) error {
 	defer t.link.Inflow.Add(-t.budgeted, 0)
 	t.budgeted = 0
 	t.deliverer.setUncommitted(nil)
-	lowerCredit(ctx, t.settles) // if the commit fails, the channel closes
+	lowerCredit(ctx, t.settles)
+	for _, part := range t.full {
+		if _, err := part.Commit(ctx); err != nil {
+			return err
+		}
+		t.settled(api.MaxItems)
+	}
 	result, err := t.open().Commit(ctx)
 	if err != nil {
 		return t.errorOf(err)
@@ -94,10 +105,16 @@ func (t *transaction) commit(ctx context.Context) error {
 			p.sendBack(t.link)
 		}
 	}
-	t.settler.committed(t.settles)
-	t.deliverer.release(t.settles)
+	t.settled(len(t.settles))
 	t.reset()
 	return nil
+}
+
+// settled forgets the first n settles, which are committed.
+func (t *transaction) settled(n int) {
+	t.settler.committed(t.settles[:n])
+	t.deliverer.release(t.settles[:n])
+	t.settles = dropFront(t.settles, n)
 }
 
 func (t *transaction) errorOf(err error) error {
@@ -134,5 +151,5 @@ func (t *transaction) rollback() error {
 
 func (t *transaction) reset() {
 	t.link.Inflow.Add(-t.budgeted, -t.budgeted)
-	t.tx, t.publishes, t.settles, t.bytes, t.budgeted = nil, reuse(t.publishes), reuse(t.settles), 0, 0
+	t.full, t.tx, t.publishes, t.settles, t.bytes, t.budgeted = nil, nil, reuse(t.publishes), reuse(t.settles), 0, 0
 }

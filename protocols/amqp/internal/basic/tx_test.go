@@ -1,6 +1,7 @@
 package basic_test
 
 import (
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -115,6 +116,34 @@ func TestTransaction(t *testing.T) {
 				p.publish(amqp.Publishing{})
 			}
 			p.expectClose(amqp.PreconditionFailed, "1000 publishes and acks")
+		},
+		"a transaction without publishes may settle any number of messages": func(t *testing.T, p *program) {
+			const n = 2*api.MaxItems + 10
+			p.send(strings.Repeat("a", n))
+			p.must(p.Tx())
+			deliveries := p.consume(p.queue, "", false)
+			for range n {
+				p.must(amqptest.Receive(t, deliveries).Ack(false))
+			}
+			p.must(p.TxRollback())
+			require.Zero(t, p.info().Acked)
+			p.must(p.Ack(n-1, true))
+			p.must(p.Nack(n, false, true))
+			p.must(p.TxCommit())
+			require.EqualValues(t, n-1, p.info().Acked)
+			require.True(t, amqptest.Receive(t, deliveries).Redelivered)
+		},
+		"a publish after too many acks commits nothing": func(t *testing.T, p *program) {
+			const n = api.MaxItems + 1
+			p.send(strings.Repeat("a", n))
+			p.must(p.Tx())
+			deliveries := p.consume(p.queue, "", false)
+			for range n {
+				p.must(amqptest.Receive(t, deliveries).Ack(false))
+			}
+			p.publish(amqp.Publishing{})
+			p.expectClose(amqp.PreconditionFailed, "1000 publishes and acks")
+			require.Len(t, p.other().drain(p.queue), n)
 		},
 		"the empty key reaches no queue": func(t *testing.T, p *program) {
 			returns := p.NotifyReturn(make(chan amqp.Return, 2))
