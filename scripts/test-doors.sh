@@ -58,6 +58,12 @@ node_lint() {
 # module FOLDER tests|race_tests
 module() (cd "$1" && "$2" -parallel "$at_once" ./...)
 
+# Its Shutdown nacks nothing, unlike that of later releases.
+older_gocloud() (
+	cd adapters/gocloud && cp go.mod go.sum "$dir" && go mod edit -require gocloud.dev@v0.49.0 "$dir/go.mod" &&
+		race_tests -modfile "$dir/go.mod" -mod mod -run TestDriver .
+)
+
 require_c
 part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/container/test.sh scripts/test-doors.sh scripts/test-frameworks.sh scripts/test-oslo.sh \
 	scripts/debian13.sh scripts/test-rabbitmq.sh
@@ -67,5 +73,6 @@ part build build
 for adapter in adapters/*/; do
 	part "${adapter%/}" module "$adapter" race_tests
 done
+part gocloud-0.49 older_gocloud
 part doors module scripts/doors tests # without -race: the programs under test are other processes
 finish

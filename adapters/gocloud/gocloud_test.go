@@ -168,6 +168,31 @@ func TestDriver(t *testing.T) {
 		}
 	})
 
+	t.Run("Shutdown counts no failure for a backlog, and an earlier nack does", func(t *testing.T) {
+		const jobs = 400
+		require.NoError(t, conn.CreateQueue(ctx, "backlog", client.QueueSettings{FailureLimit: 1}))
+		_, err := conn.PublishBatch(ctx, "backlog", make([]client.Message, jobs))
+		require.NoError(t, err)
+		letters := func() int {
+			q, err := conn.Queue(ctx, "backlog.dlq")
+			require.NoError(t, err)
+			return int(q.Ready)
+		}
+		sub := OpenSubscription(conn, "backlog")
+		for i := range jobs / 2 { // Go Cloud fetches more ahead the faster they go
+			m, err := sub.Receive(ctx)
+			require.NoError(t, err)
+			if time.Sleep(time.Millisecond); i == 0 {
+				m.Nack()
+			} else {
+				m.Ack()
+			}
+		}
+		require.Eventually(t, func() bool { return letters() == 1 }, time.Minute, 10*time.Millisecond)
+		require.NoError(t, sub.Shutdown(ctx))
+		assert.Equal(t, 1, letters())
+	})
+
 	t.Run("a refused message does not fail the others", func(t *testing.T) {
 		require.NoError(t, conn.CreateQueue(ctx, "mixed", client.QueueSettings{}))
 		topic := OpenTopic(conn, "mixed")

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"gocloud.dev/gcerrors"
 	"gocloud.dev/pubsub"
 	"gocloud.dev/pubsub/batcher"
 	"gocloud.dev/pubsub/driver"
@@ -26,7 +27,9 @@ const (
 // extends the lease of a message until it is acked or nacked. At most 32 messages are unsettled at a
 // time, unless opts has client.WithPrefetch. Shutdown returns them to the queue, and leaves conn open.
 func OpenSubscription(conn *client.Conn, queue string, opts ...client.ConsumeOption) *pubsub.Subscription {
-	return pubsub.NewSubscription(newSubscription(conn, queue, opts), nil, &batcher.Options{MaxHandlers: settleBatches})
+	s := newSubscription(conn, queue, opts)
+	s.portable = pubsub.NewSubscription(s, nil, &batcher.Options{MaxHandlers: settleBatches})
+	return s.portable
 }
 
 type subscription struct {
@@ -35,6 +38,8 @@ type subscription struct {
 	opts   []client.ConsumeOption
 	life   context.Context // of the receiver
 	cancel context.CancelFunc
+
+	portable *pubsub.Subscription // that uses this driver; nil in Go Cloud's conformance tests
 
 	mu       sync.Mutex // held while the receiver is attached
 	receiver *client.Receiver
@@ -85,10 +90,24 @@ func (*subscription) SendAcks(ctx context.Context, ids []driver.AckID) error {
 
 func (*subscription) CanNack() bool { return true }
 
-func (*subscription) SendNacks(ctx context.Context, ids []driver.AckID) error {
-	return settle(ctx, ids, func(d *client.Delivery, done func(error)) {
-		d.NackAsync(done, client.WithError("nacked through Go Cloud"))
-	})
+func (s *subscription) SendNacks(ctx context.Context, ids []driver.AckID) error {
+	why := client.WithError("nacked through Go Cloud")
+	if s.hasEnded() { // from Go Cloud 0.51 on, Shutdown nacks the messages that Receive has not returned
+		why = client.WithReason(client.ReasonShutdown)
+	}
+	return settle(ctx, ids, func(d *client.Delivery, done func(error)) { d.NackAsync(done, why) })
+}
+
+// hasEnded reports whether Shutdown has begun. Go Cloud tells a driver only afterwards, but Receive returns that
+// error before it looks at its context.
+func (s *subscription) hasEnded() bool {
+	if s.portable == nil {
+		return false
+	}
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	_, err := s.portable.Receive(ended)
+	return gcerrors.Code(err) == gcerrors.FailedPrecondition
 }
 
 // settle settles all deliveries and waits for the answers. A lost lease is no error, because an error
