@@ -136,7 +136,7 @@ func (n *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 		return errno(err)
 	}
 	out.FromStatfsT(&st)
-	block := uint64(max(1, out.Bsize))
+	block := uint64(max(1, out.Frsize))
 	if size := n.fs.size.Load(); size > 0 {
 		out.Blocks = uint64(size) / block
 	}

@@ -18,6 +18,6 @@ func Of(dir string) (free, total uint64, err error) {
 	if err := unix.Statfs(dir, &s); err != nil {
 		return 0, 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	block := uint64(s.Bsize)
+	block := blockSize(&s)
 	return uint64(s.Bavail) * block, s.Blocks * block, nil
 }
