@@ -107,7 +107,7 @@ jobs:
         timeout-minutes: 100 # before the limit of the job, so that the reports are kept
       - name: Keep the reports of a failure
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.target }}-${{ github.run_attempt }}
           path: |
