@@ -129,7 +129,7 @@ func (a *app) runJepsen(ctx context.Context, o jepsen.Options) error {
 			return err
 		}
 	}
-	o.Out, o.Terminal = a.Out, a.Terminal
+	o.Out, o.Terminal = a.raw.Out, a.Terminal
 	if err := o.Validate(); err != nil {
 		return usageError{err}
 	}

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // Output formats.
@@ -57,8 +59,19 @@ func (a *app) done(kind, name, what string) error {
 // say prints a line for the user on standard error.
 func (a *app) say(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
 
-// color returns a function that colors text on a terminal.
+// escapeTo replaces a terminal by a writer that shows control characters as escapes, so that no message or name can
+// control it.
+func escapeTo(terminal *io.Writer) (flush func()) {
+	w := visible.NewWriter(*terminal)
+	*terminal = w
+	return func() { _ = w.Flush() } // the terminal is gone
+}
+
+// color returns a function that colors text on a terminal. A command that prints messages must not call it.
 func (a *app) color(code string) func(string) string {
+	if w, ok := a.Out.(*visible.Writer); ok && a.Color {
+		w.AllowColors()
+	}
 	return func(s string) string {
 		if !a.Color {
 			return s

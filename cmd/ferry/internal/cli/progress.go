@@ -17,7 +17,7 @@ func (a *app) progress(total int64, what string) *bar {
 		return &bar{}
 	}
 	return &bar{progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(a.Err),
+		progressbar.OptionSetWriter(a.raw.Err),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowBytes(true),
 		progressbar.OptionShowCount(),
@@ -36,7 +36,7 @@ func (a *app) progressCount(total int64, what string) *bar {
 		total = -1
 	}
 	return &bar{progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(a.Err),
+		progressbar.OptionSetWriter(a.raw.Err),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowIts(),
 		progressbar.OptionSetItsString("messages"),
@@ -51,7 +51,7 @@ func (a *app) progressSteps(total int, what string) bar {
 		return bar{}
 	}
 	return bar{progressbar.NewOptions(total,
-		progressbar.OptionSetWriter(a.Err),
+		progressbar.OptionSetWriter(a.raw.Err),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowCount(),
 		progressbar.OptionSetPredictTime(false),

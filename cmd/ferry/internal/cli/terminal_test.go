@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"io"
 	"net"
 	"strings"
 	"testing"
@@ -56,6 +57,29 @@ func TestEverydayCommands(t *testing.T) {
 		require.EqualValues(t, 2, f.Total.Ready)
 		require.Equal(t, new(0.0), f.Total.Delivered, "the node counts deliveries")
 		require.Contains(t, run(t, ExitUsage, "", "top", "--sort", "colour", "--interval", "0").err, "2 mistakes")
+	})
+	t.Run("a body cannot control the terminal", func(t *testing.T) {
+		const body = "\x1b]52;c;aGk=\a\x1b[31m\u009b\u202e\tü"
+		run(t, ExitOK, "", "queue", "create", "bodies")
+		show := func(s Streams, args ...string) string {
+			var out strings.Builder
+			s.Out, s.Err, s.Env = &out, io.Discard, func(string) (string, bool) { return "", false }
+			require.Equal(t, ExitOK, Run(t.Context(), args, s))
+			return out.String()
+		}
+		consume := func(s Streams, flags ...string) string {
+			run(t, ExitOK, "", "publish", "bodies", body)
+			return show(s, append([]string{"consume", "bodies", "--count", "1", "--idle", patience, "--url", url}, flags...)...)
+		}
+		screen := Streams{Screen: true, Color: true}
+		require.Equal(t, `\x1b]52;c;aGk=\x07\x1b[31m\u009b\u202e`+"\tü\n", consume(screen))
+		require.Equal(t, body+"\n", consume(Streams{Terminal: true}), "a pipe")
+		text := consume(screen, "--json")
+		require.NotContains(t, text, "\u202e")
+		var d struct{ Body string }
+		require.NoError(t, json.Unmarshal([]byte(text), &d))
+		require.Equal(t, body, d.Body)
+		require.Contains(t, show(screen, "design", "q", "--rate", "10", "--handler", "1s"), "\x1b[1m")
 	})
 	t.Run("completion", func(t *testing.T) {
 		for line, want := range map[string]string{

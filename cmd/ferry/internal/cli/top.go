@@ -51,7 +51,7 @@ func topCommand(a *app) *cobra.Command {
 		defer cluster.Close()
 		o.Source = cluster.Read
 		if *frames == 0 && !a.json() && a.env("TERM", "") != "dumb" {
-			switch terminal, err := top.OpenTerminal(a.In, a.Out); {
+			switch terminal, err := top.OpenTerminal(a.In, a.raw.Out); {
 			case err != nil:
 				return err
 			case terminal != nil:
