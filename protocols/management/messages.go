@@ -211,7 +211,7 @@ func getMessages(c *call) error {
 	begun := false
 	err = c.Take(c.conn, q.Name, client.TakeOptions{Max: min(int(b.Count), api.MaxItems), Lease: getLease, NoWatch: true}, func(taken []client.Taken) error {
 		begun = true
-		if err := c.sendMessages(&b, taken, quorum); err != nil || len(taken) == 0 {
+		if err := c.sendMessages(&b, taken, message.CountingOf(&q, quorum)); err != nil || len(taken) == 0 {
 			return err
 		}
 		return c.settle(taken, ackModes[b.AckMode])
@@ -236,13 +236,13 @@ func (c *call) settle(taken []client.Taken, how func(client.Handle) client.Settl
 }
 
 // sendMessages sends a list without its end.
-func (c *call) sendMessages(b *getBody, taken []client.Taken, quorum bool) error {
+func (c *call) sendMessages(b *getBody, taken []client.Taken, counting message.Counting) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	w, q := bufio.NewWriter(c.w), c.queue() // Flush returns the error of any write
 	w.WriteByte('[')
 	for i := range taken {
 		t := &taken[i]
-		content := message.ContentOf(&t.Message, q.Name, q.Native, quorum, t.Attempt, t.Failures)
+		content := message.ContentOf(&t.Message, q.Name, q.Native, counting, t.Attempt, t.Failures)
 		head, err := json.Marshal(object{"exchange": content.Exchange, "routing_key": content.Key, "properties": describeProperties(content.Properties),
 			"redelivered": t.Attempt > 1, "message_count": t.Remaining + uint64(len(taken)-1-i), "payload_bytes": len(t.Body)})
 		if err != nil {

@@ -85,9 +85,9 @@ func (c *Composer) Compose(exchange, key string, properties, body []byte) (*clie
 		Exchange: c.exchange.of(c.Vhost, exchange), DelayIfDelayed: true,
 		Message: client.Message{Body: body, Envelope: &c.envelope},
 	}
-	blind, err := c.readHeaders(table.HeadersOf(properties))
-	if err == nil && (blind || binary.BigEndian.Uint16(properties)&meaningful != 0) {
-		err = c.readProperties(blind)
+	strip, err := c.readHeaders(table.HeadersOf(properties))
+	if err == nil && (strip || binary.BigEndian.Uint16(properties)&meaningful != 0) {
+		err = c.readProperties(strip)
 	}
 	if err != nil {
 		return nil, err
@@ -107,15 +107,17 @@ func (c *Composer) Compose(exchange, key string, properties, body []byte) (*clie
 func (c *Composer) Forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
 
 // readHeaders takes the further keys, the delay, the deduplication ID, the group and the tenant from the headers.
-// blind reports whether they have BCC.
-func (c *Composer) readHeaders(headers table.Table) (blind bool, err error) {
+// strip reports whether they have one that is not stored: BCC, or the failures of an earlier delivery.
+func (c *Composer) readHeaders(headers table.Table) (strip bool, err error) {
 	var copies, blindCopies table.Value
 	for name, value := range headers.All() {
 		switch string(name) {
 		case "CC":
 			copies = value
 		case "BCC":
-			blindCopies = value
+			blindCopies, strip = value, true
+		case failuresHeader:
+			strip = true
 		case "x-delay":
 			c.route.Message.Delay = delayOf(value)
 		case DedupHeader:
@@ -136,7 +138,7 @@ func (c *Composer) readHeaders(headers table.Table) (blind bool, err error) {
 	if err := c.addKeys("CC", copies); err != nil {
 		return false, err
 	}
-	return blindCopies.Type != 0, c.addKeys("BCC", blindCopies)
+	return strip, c.addKeys("BCC", blindCopies)
 }
 
 // addKeys adds the texts of an array to the keys. Like RabbitMQ, it ignores items of other types.
@@ -197,8 +199,8 @@ func delayOf(value table.Value) time.Duration {
 }
 
 // readProperties checks the properties and takes priority and time to live from them. It replaces them
-// in the envelope if they have BCC or ask for a direct reply.
-func (c *Composer) readProperties(blind bool) error {
+// in the envelope if strip is set, or if they ask for a direct reply.
+func (c *Composer) readProperties(strip bool) error {
 	p, err := table.ReadProperties(c.envelope.Properties)
 	if err != nil {
 		return err
@@ -222,10 +224,8 @@ func (c *Composer) readProperties(blind bool) error {
 		}
 	}
 	c.route.ReplyQueue = c.nativeReplyQueue(p.ReplyTo)
-	if blind {
-		p.Headers = p.Headers.Without("BCC")
-	}
-	if direct || blind {
+	if direct || strip {
+		p.Headers = p.Headers.Without("BCC", failuresHeader)
 		c.envelope.Properties = p.AppendTo(nil)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
@@ -14,9 +15,36 @@ const (
 	// maxShortText is the length of the longest key, property or name of a header.
 	maxShortText = math.MaxUint8
 	// persistent is the delivery mode of a native message.
-	persistent          = 2
-	deliveryCountHeader = "x-delivery-count"
+	persistent = 2
 )
+
+// The headers of a redelivery.
+const (
+	deliveryCountHeader = "x-delivery-count" // the failures
+	acquiredCountHeader = "x-acquired-count" // the earlier deliveries, as in RabbitMQ 4.3
+	failuresHeader      = "ferry-failures"   // text, because Watermill refuses other headers
+)
+
+// Counting says which headers the redeliveries of a queue have.
+type Counting uint8
+
+// The kinds of Counting.
+const (
+	CountsNothing  Counting = iota // a classic queue without a failure limit
+	CountsFailures                 // one with a limit
+	CountsAsQuorum
+)
+
+// CountingOf returns the Counting of a queue.
+func CountingOf(q *client.QueueInfo, quorum bool) Counting {
+	switch {
+	case quorum:
+		return CountsAsQuorum
+	case q.Settings.FailureLimit > 0:
+		return CountsFailures
+	}
+	return CountsNothing
+}
 
 // Content is a message as an AMQP client gets it, without the body.
 type Content struct {
@@ -25,7 +53,7 @@ type Content struct {
 }
 
 // ContentOf returns the AMQP form of a message from a queue, which has a name for the client and a native one.
-func ContentOf(m *client.Message, queue, native string, quorum bool, attempt, failures int) Content {
+func ContentOf(m *client.Message, queue, native string, counting Counting, attempt, failures int) Content {
 	var c Content
 	if e := m.Envelope; e != nil {
 		c = Content{e.Exchange, e.Keys[0], e.Properties}
@@ -35,8 +63,8 @@ func ContentOf(m *client.Message, queue, native string, quorum bool, attempt, fa
 			c.Exchange, c.Key = vhost.Original(o.Exchange, nil), o.Key
 		}
 	}
-	if quorum && attempt > 1 {
-		c.Properties = withDeliveryCount(c.Properties, failures)
+	if counting != CountsNothing && attempt > 1 {
+		c.Properties = counting.addTo(c.Properties, attempt, failures)
 	}
 	return c
 }
@@ -77,11 +105,16 @@ func textsValue(texts []string) table.Value {
 	return table.Array(items...)
 }
 
-func withDeliveryCount(properties []byte, failures int) []byte {
+func (c Counting) addTo(properties []byte, attempt, failures int) []byte {
 	p, err := table.ReadProperties(properties)
 	if err != nil {
 		return properties // not reached: a node accepts only well-formed envelopes
 	}
-	p.Headers = p.Headers.Without(deliveryCountHeader).With(deliveryCountHeader, table.Int(int64(failures)))
+	if c == CountsAsQuorum {
+		p.Headers = p.Headers.Without(deliveryCountHeader, acquiredCountHeader).
+			With(deliveryCountHeader, table.Int(int64(failures))).With(acquiredCountHeader, table.Int(int64(attempt-1)))
+	} else {
+		p.Headers = p.Headers.Without(failuresHeader).With(failuresHeader, table.Text(strconv.Itoa(failures)))
+	}
 	return p.AppendTo(nil)
 }

@@ -119,7 +119,7 @@ func TestConsume(t *testing.T) {
 			later := p.consume(second.queue, "", false)
 			p.eventually("the door holds it", func() bool { return second.info().Leased == 1 })
 			d := second.expect(second.consume(second.queue, "idle", false), "x")
-			require.Equal(t, amqp.Table{"x-delivery-count": int64(0)}, d.Headers, "it is no failure")
+			require.Equal(t, amqp.Table{"x-delivery-count": int64(0), "x-acquired-count": int64(1)}, d.Headers, "it is no failure")
 			second.must(second.Cancel("idle", false))
 			second.send("y")
 			p.must(p.Ack(1, false))
@@ -196,7 +196,7 @@ func TestConsume(t *testing.T) {
 			for count := range int64(3) {
 				d := q.expect(deliveries, "a")
 				require.True(t, d.Redelivered)
-				require.Equal(t, amqp.Table{"x-delivery-count": count + 1}, d.Headers)
+				require.Equal(t, amqp.Table{"x-delivery-count": count + 1, "x-acquired-count": count + 1}, d.Headers)
 				q.must(d.Reject(count < 2))
 			}
 			require.False(t, q.expect(deliveries, "b").Redelivered)

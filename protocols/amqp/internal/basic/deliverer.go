@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/rabbit/message"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
@@ -110,7 +111,7 @@ func (d *deliverer) sharesPrefetch(c *consumer) bool {
 // offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
 func (d *deliverer) offer(c *consumer) {
 	if !d.global && d.prefetch > 0 && !c.getsTasks && len(c.heldBack) > 0 {
-		c.getsTasks = !c.from.quorum && c.isCeleryTask(c.heldBack[0]) // RabbitMQ shares none with quorum queues
+		c.getsTasks = c.from.counting != message.CountsAsQuorum && c.isCeleryTask(c.heldBack[0]) // RabbitMQ shares none with quorum queues
 	}
 	switch {
 	case len(c.heldBack) == 0:

@@ -70,7 +70,9 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet, afterNack bool) err
 	t := &taken[0]
 	g.leases.hold(t.Handle, from.native)
 	g.grouped = g.grouped || t.GroupKey != ""
-	from.quorum = t.Attempt > 1 && g.queues.IsQuorum(ctx, from.native)
+	if t.Attempt > 1 {
+		from.counting = g.queues.Counting(ctx, from.native, nil)
+	}
 	c := from.contentOf(&t.Message, t.Attempt, t.Failures)
 	answer := frame.BasicGetOk{
 		Redelivered: t.Attempt > 1, Exchange: c.Exchange, RoutingKey: c.Key, MessageCount: uint32(min(t.Remaining, math.MaxUint32)),

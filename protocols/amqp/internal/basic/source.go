@@ -12,9 +12,9 @@ import (
 
 // source is the queue of a consumer or of a get.
 type source struct {
-	name   string // as the client knows it
-	native string
-	quorum bool // its messages get x-delivery-count
+	name     string // as the client knows it
+	native   string
+	counting message.Counting
 
 	timeout ackTimeout
 }
@@ -31,7 +31,7 @@ func sourceOf(link *channel.Link, queues Queues, name string) (source, error) {
 }
 
 func (s *source) contentOf(m *client.Message, attempt, failures int) message.Content {
-	return message.ContentOf(m, s.name, s.native, s.quorum, attempt, failures)
+	return message.ContentOf(m, s.name, s.native, s.counting, attempt, failures)
 }
 
 // errorOf returns the reply for a consume or take that has failed.
