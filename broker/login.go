@@ -65,7 +65,8 @@ type caller struct {
 
 // AMQPClient is what operators see of an AMQP client, besides what the AMQP server says in Hello.
 type AMQPClient struct {
-	Name     string             // its connection_name, or ""
+	Name     string // its connection_name, or ""
+	Vhost    string
 	Channels func() int         // counts the open ones
 	Limits   func(limit.Report) // reports the use of the limits that the AMQP server enforces
 }

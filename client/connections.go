@@ -44,6 +44,8 @@ type ConnectionInfo struct {
 	Service Service
 
 	Person string // as in Identity; "" without single sign-on
+
+	Vhost string // of an AMQP client; "" at a node with an older build
 }
 
 // ConsumerInfo describes a consumer of a queue.
@@ -123,7 +125,7 @@ func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOptio
 			ID: id, Node: i.Node, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
 			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work), Channels: int(i.Channels),
-			Service: i.Service,
+			Service: i.Service, Vhost: i.Vhost,
 		}, id
 	})
 }

@@ -67,8 +67,8 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 	}
 }
 
-func (n amqpNode) Dial(p access.Principal, remote, name string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
-	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient{Name: name, Channels: channels, Limits: limits})
+func (n amqpNode) Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
+	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient{Name: name, Vhost: vhost, Channels: channels, Limits: limits})
 }
 
 func (n amqpNode) LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error) {

@@ -59,6 +59,7 @@ type ConnectionInfo struct {
 	Channels               uint32 // of an AMQP client
 	Service                api.Service
 	Person                 string // "" without single sign-on
+	Vhost                  string // of an AMQP client
 }
 
 // NodeFault is a node whose connections are missing in a list.

@@ -187,8 +187,8 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 	n.Broker.LoginFailed("", ferry.ProtocolAMQP, remote, why)
 }
 
-func (n amqpNode) Dial(p access.Principal, remote, name string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
+func (n amqpNode) Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
 	ours, theirs := transport.Pipe()
-	go n.ServeAs(theirs, p, ferry.ProtocolAMQP, remote, ferry.AMQPClient{Name: name, Channels: channels, Limits: limits})
+	go n.ServeAs(theirs, p, ferry.ProtocolAMQP, remote, ferry.AMQPClient{Name: name, Vhost: vhost, Channels: channels, Limits: limits})
 	return ours, nil
 }

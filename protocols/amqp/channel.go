@@ -85,6 +85,9 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		ch.confirms = true
 		ch.conn.mustRead.Store(true)
 	}
+	if consume, ok := m.(*frame.BasicConsume); ok {
+		ch.conn.port.notePriority(consume, ch.conn.peer.remote)
+	}
 	if (ch.confirms || ch.transacts || mayHold(m)) && !ch.conn.endsAtLoss.Swap(true) {
 		ch.conn.changes.notify()
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -34,8 +35,9 @@ type Node interface {
 	LoginFailed(remote string, why error)
 	Rules() *access.Rules
 	// Dial returns a connection to the broker inside of the process, with the rights of a principal.
-	// Lists of connections show name, which is the connection_name or "", and call channels. Warnings call limits.
-	Dial(p access.Principal, remote, name string, channels func() int, limits func(limit.Report)) (net.Conn, error)
+	// Lists of connections show name, which is the connection_name or "", and vhost, and call channels.
+	// Warnings call limits.
+	Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error)
 	// LeasedBody returns the body of a leased message, or nil if the message is gone. An error may pass.
 	LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error)
 	// FreeConnections returns how many more connections the broker accepts.
@@ -73,6 +75,7 @@ type Port struct {
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 
+	ignoresPriority sync.Once
 	discardedAtStop atomic.Int64 // publishes; nobody reads the metric any more
 }
 
@@ -133,4 +136,14 @@ func (p *Port) serve(s *socket) {
 
 func (p *Port) logRefusal(remote, why string) {
 	p.o.Refusals.Log(slog.LevelWarn, "amqp", "AMQP connection refused: "+why, remote)
+}
+
+// notePriority logs the first consumer with a priority.
+func (p *Port) notePriority(m *frame.BasicConsume, remote string) {
+	value, _ := m.Arguments.Get("x-priority")
+	if priority, _ := value.Int(); priority != 0 {
+		p.ignoresPriority.Do(func() {
+			p.o.Refusals.Log(slog.LevelWarn, "", "an AMQP consumer has x-priority, which FerryMQ ignores: all consumers of a queue get messages", remote)
+		})
+	}
 }

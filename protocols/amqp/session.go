@@ -90,7 +90,8 @@ type brokerSession struct {
 }
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
-	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, name: o.name, channels: o.channels, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
+	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, name: o.name, vhost: string(o.shared.Vhost),
+		channels: o.channels, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
 	s.pipes.limits = func(report limit.Report) {
 		if o.channelMax >= reportedChannelsMin {
 			report(limit.Channels, o.channels(), o.channelMax, "")
@@ -232,6 +233,7 @@ type pipes struct {
 	node     Node
 	remote   string
 	name     string
+	vhost    string
 	channels func() int
 	limits   func(limit.Report)
 	memory   *budget.Account
@@ -250,7 +252,7 @@ type pipe struct {
 func (ps *pipes) dial(context.Context, string) (net.Conn, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	nc, err := ps.node.Dial(ps.principal, ps.remote, ps.name, ps.channels, ps.limits)
+	nc, err := ps.node.Dial(ps.principal, ps.remote, ps.name, ps.vhost, ps.channels, ps.limits)
 	if err != nil {
 		return nil, err
 	}

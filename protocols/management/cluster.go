@@ -61,7 +61,13 @@ func overview(c *call) error {
 		"product_name": "FerryMQ", "product_version": c.o.Version, "cluster_name": "FerryMQ", "node": c.conn.Node(),
 		"rabbitmq_version": declaration.RabbitMQVersion, "management_version": declaration.RabbitMQVersion,
 		"disable_stats": false, "rates_mode": "basic", "exchange_types": types, "listeners": listeners,
-		"queue_totals": messages, "object_totals": objects, "message_stats": traffic,
+		"object_totals": objects, "message_stats": traffic,
+		"queue_totals": object{"messages": messages.Messages, "messages_ready": messages.Ready, "messages_unacknowledged": messages.Unacked,
+			"messages_details": object{"rate": 0}},
+		// rabbitmqadmin 2 requires that rate and these fields, which are not measured.
+		"erlang_version": "", "erlang_full_version": "", "statistics_db_event_queue": 0,
+		"churn_rates": object{"connection_created": 0, "connection_closed": 0, "channel_created": 0, "channel_closed": 0,
+			"queue_declared": 0, "queue_created": 0, "queue_deleted": 0},
 	}, nil)
 }
 
@@ -103,7 +109,10 @@ func whoami(c *call) error {
 // listFeatures names stream_queue although streams are refused. NServiceBus uses none, but takes the flag as
 // the sign that quorum queues can forward dead letters at least once.
 func listFeatures(c *call) error {
-	return c.answer([]object{{"name": "quorum_queue", "state": "enabled"}, {"name": "stream_queue", "state": "enabled"}}, nil)
+	flag := func(name string) object {
+		return object{"name": name, "state": "enabled", "stability": "stable", "desc": "", "doc_url": "", "provided_by": ""}
+	}
+	return c.answer([]object{flag("quorum_queue"), flag("stream_queue")}, nil)
 }
 
 // alarmsOf returns RabbitMQ's alarms for the leader of a shard. Monitors take them as the sign of blocked
@@ -131,7 +140,10 @@ func (c *call) nodes() (map[string]object, error) {
 	all := map[string]object{}
 	node := func(name string) object {
 		if all[name] == nil {
-			all[name] = object{"name": name, "type": "disc", "running": false, "partitions": []string{}, "mem_alarm": false, "disk_free_alarm": false}
+			all[name] = object{"name": name, "type": "disc", "running": false, "partitions": []string{}, "mem_alarm": false, "disk_free_alarm": false,
+				// rabbitmqadmin 2 requires these fields, also of a node that is down.
+				"uptime": 0, "mem_limit": 0, "fd_total": 0, "run_queue": 0, "processors": 0, "os_pid": "0", "proc_total": 0, "disk_free_limit": 0,
+				"rates_mode": "basic", "enabled_plugins": []string{}, "being_drained": false}
 		}
 		return all[name]
 	}
@@ -187,12 +199,11 @@ func (c *call) eachConnection(visit func(*client.ConnectionInfo) error) error {
 	return nil
 }
 
-// addConnections leaves the virtual hosts empty, because the broker does not know them.
 func addConnections(l *list) error {
 	return l.eachConnection(func(i *client.ConnectionInfo) error {
 		return l.add(i.ID, func() any {
 			host, port := splitAddress(i.Addr)
-			return withPerson(object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
+			return withPerson(object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": i.Vhost, "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
 				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}, i.Person)
 		})
 	})

@@ -160,9 +160,25 @@ func TestTelegrafFindsAllItsObjectsWithShards(t *testing.T) {
 	c.want(404, "GET nodes/n2")
 	c.get("queues").has(`{"#": 2, "0.name": "native", "0.durable": true, "0.arguments": {}}`)
 	c.get("exchanges").has(`{"#": 12, "0.name": "", "0.type": "direct", "11.name": "amq.topic", "11.vhost": "shop"}`)
-	c.get("connections").has(`{"#": 1, "0.peer_host": "127.0.0.1"}`)
+	c.get("connections").has(`{"#": 1, "0.peer_host": "127.0.0.1", "0.vhost": "/"}`)
 	c.get("federation-links").has(`{"#": 0}`)
 	c.get("aliveness-test/%2F").has(`{"status": "ok"}`)
+}
+
+func TestAnswersHaveTheFieldsThatRabbitmqadmin2Requires(t *testing.T) {
+	c, _ := start(t)
+	c.get("overview").has(`{"erlang_version": "", "erlang_full_version": "", "statistics_db_event_queue": 0, "queue_totals.messages_details.rate": 0,
+		"churn_rates": {"connection_created": 0, "connection_closed": 0, "channel_created": 0, "channel_closed": 0,
+			"queue_declared": 0, "queue_created": 0, "queue_deleted": 0}}`)
+	c.get("nodes/n1").has(`{"run_queue": 0, "processors": 0, "os_pid": "0", "proc_total": 0, "disk_free_limit": 0, "rates_mode": "basic",
+		"enabled_plugins": [], "being_drained": false}`)
+	c.get("feature-flags").has(`{"0.desc": "", "0.doc_url": "", "0.stability": "stable", "0.provided_by": ""}`)
+
+	c.want(201, `PUT users/app {"password": "a long password", "tags": ["monitoring"]}`)
+	const described = `{"name": "app", "tags": ["monitoring"], "limits": {}, "password_hash": ""}`
+	c.get("users/app").has(described)
+	c.want(204, "PUT users/app "+described)
+	c.want(400, `PUT users/app {"tags": [], "password_hash": ""}`)
 }
 
 func TestNServiceBusLiftsTheDeliveryLimitAtItsStart(t *testing.T) {
@@ -170,7 +186,7 @@ func TestNServiceBusLiftsTheDeliveryLimitAtItsStart(t *testing.T) {
 	_, err := n.Channel().QueueDeclare("Sales", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 	require.NoError(t, err)
 	c.get("overview").has(`{"rabbitmq_version": "4.0.0", "product_name": "FerryMQ", "product_version": "test", "disable_stats": false}`)
-	c.get("feature-flags").has(`{"1": {"name": "stream_queue", "state": "enabled"}}`)
+	c.get("feature-flags").has(`{"1.name": "stream_queue", "1.state": "enabled"}`)
 	c.get("queues/%2F/Sales").has(`{"type": "quorum", "delivery_limit": 20, "policy": null, "effective_policy_definition": {}}`)
 	const put = `PUT policies/%2F/nsb.Sales.delivery-limit {"pattern": "^Sales$", "apply-to": "quorum_queues", "definition": {"delivery-limit": 100000}}`
 	c.want(201, put)

@@ -102,7 +102,7 @@ func describeUser(login string, a permission.Account) object {
 	if a.Connections > 0 {
 		limits["max-connections"] = a.Connections
 	}
-	return object{"name": login, "tags": a.Tags(), "limits": limits}
+	return object{"name": login, "tags": a.Tags(), "limits": limits, "password_hash": ""} // rabbitmqadmin 2 requires a hash
 }
 
 func addUsers(l *list) error {
@@ -201,6 +201,9 @@ func putUser(c *call) error {
 		return door.Invalid(`a user needs tags: give "" for none`)
 	case c.anonymousLogin() != "":
 		return door.Invalid("the login %.64q works only while the cluster has no users: log in as guest", c.anonymousLogin())
+	}
+	if body.Limits != nil && body.Hash != nil && *body.Hash == "" { // the result of describeUser, which hides the hash
+		body.Hash = nil
 	}
 	var password *access.Password
 	if none := new(""); body.Plain != nil || body.Hash != nil {

@@ -34,7 +34,7 @@ func TestUsersAndPermissionsReadBackAsTheyWereWritten(t *testing.T) {
 	tool{t, c.node, "anyone", "x"}.want(400, "PUT users/app"+userBody(""))
 
 	c.want(201, "PUT users/app"+userBody("monitoring, own"))
-	require.JSONEq(t, `{"name": "app", "tags": ["monitoring", "own"], "limits": {}}`, c.get("users/app").text)
+	require.JSONEq(t, `{"name": "app", "tags": ["monitoring", "own"], "limits": {}, "password_hash": ""}`, c.get("users/app").text)
 	c.want(404, "GET permissions/shop/app")
 	narrow := permits("^$", `^(amq\.default|a-.*)$`, "^a_")
 	c.want(201, "PUT permissions/shop/app"+narrow)
@@ -177,6 +177,6 @@ func TestPutUserSetsTheLimitOfConnections(t *testing.T) {
 		{`{"max-connections": -1}`, 204, `{}`},
 	} {
 		c.want(step.status, `PUT users/app {"tags": "", "limits": `+step.limits+`}`)
-		require.JSONEq(t, `{"name": "app", "tags": [], "limits": `+step.want+`}`, c.get("users/app").text, step.limits)
+		require.JSONEq(t, `{"name": "app", "tags": [], "password_hash": "", "limits": `+step.want+`}`, c.get("users/app").text, step.limits)
 	}
 }
