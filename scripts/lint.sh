@@ -42,6 +42,13 @@ lint() { go vet "$@" && GOGC=200 "$staticcheck" "$@"; }
 
 module() (cd "$1" && go mod tidy -diff && lint -tags long ./...)
 
+# The packages for users, with the adapters.
+for_32_bits() (
+	export GOARCH=386 CGO_ENABLED=0
+	go build ./client/... ./design ./ferrytest ./transport/api ./transport/access || exit
+	for adapter in adapters/*/; do go build -C "$adapter" ./... || exit; done
+)
+
 require "git, and a clone that this user owns" git ls-files
 part gofmt formatted
 part levels placed
@@ -53,6 +60,7 @@ part packages lint -tags $tags ./...
 part long lint -tags $tags,long $(files '*.go' ':!scripts/doors' | xargs grep -l '^//go:build .*long' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 part invariants lint -tags invariants,long ./fsm ./fsm/modeltest
 part slim lint -tags slim ./cmd/ferry/internal/cli
+part 386 for_32_bits
 for folder in adapters/*/ scripts/doors scripts/peers scripts/release; do
 	part "${folder%/}" module "$folder"
 done

@@ -39,7 +39,7 @@ func largeSegment(t *testing.T, records int) (*Segment, *countingFile) {
 			t.Fatal(err)
 		}
 	}
-	g, err := s.View().Write(&MemoryFiles{}, 0, moveAll)
+	g, err := s.View().Write(&MemoryFiles{}, 0, AllEntries)
 	if err != nil {
 		t.Fatal(err)
 	}

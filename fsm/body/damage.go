@@ -175,7 +175,7 @@ func (g *Segment) CheckDirectory(files Files) error {
 // Unreadable reads all bodies that are in files, and returns the IDs of the damaged ones. It asks
 // no other node. It calls progress after each record, and stops if that returns an error.
 func (v *View) Unreadable(progress func(bytes int) error) (ids []ID, err error) {
-	s := v.scan(0, moveAll) // moveAll is above every log index; s.segments[0] is the segment of the current record
+	s := v.scan(0, AllEntries) // s.segments[0] is the segment of the current record
 	for e, ok := s.next(); ok && err == nil; e, ok = s.next() {
 		if _, err = s.segments[0].loadOwn(s.ahead, e.offset, e.length); errors.Is(err, ErrSegment) {
 			ids, err = append(ids, e.id()), nil

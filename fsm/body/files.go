@@ -87,7 +87,7 @@ func parseName(name string) (n fileName, ok bool) {
 		return n, false
 	}
 	var errFirst, errLast error
-	// 62 bits keep the indexes below moveAll, which stands for the end of all entries. Log indexes begin at 1.
+	// 62 bits keep the indexes below AllEntries, which stands for the end of all entries. Log indexes begin at 1.
 	n.first, errFirst = strconv.ParseUint(fields[0], 10, 62)
 	n.last, errLast = strconv.ParseUint(fields[1], 10, 62)
 	return n, errors.Join(err, errFirst, errLast) == nil && n.first > 0 && n.first <= n.last

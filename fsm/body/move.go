@@ -1,6 +1,9 @@
 package body
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 // When View.Write has written the bodies of a range of log entries to a new segment, the store still
 // finds them at their old place: in blocks in memory, or in older segments. A move hands their reference
@@ -39,8 +42,7 @@ func (s *Store) Adopt(g *Segment, from, until uint64) error {
 }
 
 // moveAll is the argument of Move for all bodies.
-// It is above every count and every log index, so it also serves as the end of a range that has all entries.
-const moveAll = 1 << 62
+const moveAll = math.MaxInt
 
 // Move moves about n bodies to the segment of Adopt. It returns false when none is left.
 func (s *Store) Move(n int) bool {

@@ -166,9 +166,9 @@ func readID(in io.ByteReader, before ID) (ID, error) {
 	}
 	position, err := binary.ReadUvarint(in)
 	id := ID{before.Index + index, uint32(position)}
-	// Log indexes begin at 1 and are below moveAll (2^62). Testing the difference too rules out an overflow of the
+	// Log indexes begin at 1 and are below AllEntries (2^62). Testing the difference too rules out an overflow of the
 	// sum. A position must fit in 32 bits, and the IDs must ascend.
-	outOfRange := index >= moveAll || id.Index >= moveAll || uint64(id.Position) != position || id.Index == 0
+	outOfRange := index >= AllEntries || id.Index >= AllEntries || uint64(id.Position) != position || id.Index == 0
 	if err != nil || outOfRange || id.Compare(before) <= 0 {
 		return id, fmt.Errorf("%w: after %v", errPatch, before)
 	}

@@ -131,8 +131,8 @@ func (g *Segment) Reader() io.Reader {
 		case g.standIn != nil: // the file's directory is lost, so its bytes cannot be reproduced
 			return nil, fmt.Errorf("copy of a file that is not repaired yet: %w", g.Damage())
 		case s == nil:
-			// The copy needs every record, also those of removed bodies. moveAll is above every index.
-			s = newScan([]*stored{allLive(g)}, 0, moveAll)
+			// The copy needs every record, also those of removed bodies.
+			s = newScan([]*stored{allLive(g)}, 0, AllEntries)
 			return [][]byte{appendHead(nil, g.magic)}, nil
 		}
 		e, ok := s.next()

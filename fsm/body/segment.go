@@ -171,7 +171,7 @@ func (s *segmentWriter) finish() (*Segment, error) {
 	d := &s.directory
 	foot := make([]byte, 0, segmentFoot)
 	for _, n := range [...]int{len(d.data), len(d.attributes), int(d.count)} {
-		if n > math.MaxUint32 {
+		if uint64(n) > math.MaxUint32 {
 			return nil, fmt.Errorf("%w: directory of %d bytes", ErrSegment, n)
 		}
 		foot = binary.BigEndian.AppendUint32(foot, uint32(n))

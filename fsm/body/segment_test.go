@@ -265,7 +265,7 @@ func sample(t testing.TB) (name string, content []byte) {
 		}
 	}
 	files := &MemoryFiles{}
-	g, err := s.View().Write(files, 0, moveAll)
+	g, err := s.View().Write(files, 0, AllEntries)
 	if err != nil {
 		t.Fatal(err)
 	}

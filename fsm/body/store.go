@@ -138,7 +138,7 @@ func (s *Store) findLive(x *stored, index uint64, position uint32) (entry, error
 // one reference. Indexes must not descend, and positions within an index must ascend. The
 // store keeps the slice, so the caller must not change it. It may append to it between two records.
 func (s *Store) Add(index uint64, position uint32, entry []byte, offset, length int) error {
-	if offset < 0 || length < 0 || offset+length > len(entry) || len(entry) > math.MaxUint32 {
+	if offset < 0 || length < 0 || offset+length > len(entry) || uint64(len(entry)) > math.MaxUint32 {
 		return fmt.Errorf("body %d-%d: %d+%d outside of %d bytes", index, position, offset, length, len(entry))
 	}
 	b := s.block(index)

@@ -36,7 +36,7 @@ import (
 // entry (through) in the same way, if the receiver has no disk space for them yet.
 
 // AllEntries makes Estimate and Plan leave out no record.
-const AllEntries = moveAll
+const AllEntries = 1 << 62
 
 // Shipment is a file that a receiver needs for a snapshot.
 type Shipment struct {
@@ -143,7 +143,7 @@ func (v *View) Plan(ctx context.Context, theirs []string, verified map[string]bo
 		}
 		plan, planned = append(plan, p), f.last
 	}
-	return v.planNew(ctx, plan, planned+1, moveAll, through)
+	return v.planNew(ctx, plan, planned+1, AllEntries, through)
 }
 
 // planNew adds the files for the entries from..until, of which the receiver has nothing. Entries after

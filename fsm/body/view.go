@@ -79,7 +79,7 @@ func (v *View) Len() uint64 { return v.count }
 
 // Each visits all bodies in order.
 func (v *View) Each(visit func(index uint64, position uint32, data []byte) error) error {
-	return v.each(0, moveAll, visit) // moveAll is above every index
+	return v.each(0, AllEntries, visit)
 }
 
 // each visits the bodies of the entries from..until in order.
