@@ -240,3 +240,13 @@ func TestAFloodOfIDsCountsTheBuffersThatGrewWithIt(t *testing.T) {
 	_, left := s.IDs()
 	require.EqualValues(t, 150, left)
 }
+
+func TestTheCacheOfASmallNodeMakesRoomInAShortHeap(t *testing.T) {
+	const limit = 128 * mib
+	b := New(Options{Memory: limit})
+	s := join(b, false)[0]
+	for _, step := range []struct{ live, cache int64 }{{limit / 2, 4 * mib}, {limit / 16 * 11, mib}, {limit / 2, 4 * mib}} {
+		b.NoteHeap(Heap{Live: step.live, Limit: limit})
+		require.Equal(t, step.cache, s.Cache(4*mib))
+	}
+}

@@ -11,7 +11,7 @@ import (
 
 // heapMarks are the thresholds for the live heap of the process.
 type heapMarks struct {
-	short    int64 // leaked queues get no first message, and the trace is shortened
+	short    int64 // leaked queues get no first message, and the trace and the log's cache shrink
 	high     int64 // the shards above an equal share refuse publishes, and connections get no more memory
 	full     int64 // all shards refuse publishes
 	stopsAll int64 // the first mark at which all shards do: high for a single one, and otherwise full

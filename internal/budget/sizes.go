@@ -30,6 +30,7 @@ const (
 	memoryPerReplica = 512 << 20
 	buffersFit       = 4
 	bufferMin        = 1 << 20
+	shortCachePart   = 128 // of the memory limit
 
 	// The logs in memory share one part in logsPart of the memory limit. A snapshot is due at a quarter
 	// of a log's limit, and an eighth stays behind it.
@@ -65,6 +66,14 @@ func (b *Budget) Buffer(alone int64, groups int) int64 {
 
 // Buffer is like that of the Budget, for a buffer that each replica has.
 func (s *Share) Buffer(alone int64) int64 { return s.of.Buffer(alone, s.of.Replicas()) }
+
+// Cache is like Buffer for a cache, which makes room in a short heap.
+func (s *Share) Cache(alone int64) int64 {
+	if s.HeapShort() {
+		alone = min(alone, s.of.Memory/shortCachePart)
+	}
+	return s.Buffer(alone)
+}
 
 // Sizes returns the present sizes. They change when replicas join and leave, and with the free disk space.
 func (s *Share) Sizes() Sizes { return *s.sizes.Load() }
