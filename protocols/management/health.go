@@ -41,7 +41,8 @@ func (h *Handler) answerProbe(w http.ResponseWriter, r *http.Request) bool {
 
 func sendHealth(w http.ResponseWriter, failure error) {
 	if failure != nil {
-		send(w, http.StatusServiceUnavailable, object{"status": "failed", "reason": failure.Error()})
+		send(w, http.StatusServiceUnavailable, object{"status": "failed", "reason": failure.Error(),
+			"alarms": []object{}}) // rabbitmqadmin 2 shows the reason only beside this list
 	} else {
 		send(w, http.StatusOK, object{"status": "ok"})
 	}
