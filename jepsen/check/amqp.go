@@ -266,10 +266,10 @@ func (c *amqpConn) endedBy(f history.Fault) bool {
 func (x *amqpCheck) checkConnections() {
 	var survivors, floor int64
 	for _, c := range x.conns {
-		outlived := func(f history.Fault) bool {
-			return f.Leader && !c.hitBy(f) && c.begin.Call < f.From && (c.end == nil || c.end.Call > f.To)
-		}
 		outage := func(f history.Fault) bool { return c.end.Code == "no_leader" && c.end.Call >= f.From+amqpOutage }
+		outlived := func(f history.Fault) bool { // or for as long as a node waits for the next one
+			return f.Leader && !c.hitBy(f) && c.begin.Call < f.From && (c.end == nil || c.end.Call > f.To || outage(f))
+		}
 		if slices.ContainsFunc(x.run.Faults, outlived) {
 			survivors++
 		}

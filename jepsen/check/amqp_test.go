@@ -132,4 +132,12 @@ func TestAMQPFindsEachBrokenPromise(t *testing.T) {
 	for _, checker.Floors = range []AMQPFloors{{Confirmed: 2}, {Healed: 1}, {DeadLetters: 1}, {Survivors: 2}} {
 		requireKinds(t, checker.Check(run), KindVacuous)
 	}
+
+	outage := story().fault("wrong MTU", "n1").wait(15)
+	for client := uint32(1); client <= 5; client++ {
+		outage.lose(client, "no_leader")
+	}
+	outage.run.Faults[0].To = outage.run.Ended + 1
+	checker.Floors = AMQPFloors{Survivors: 1}
+	requireKinds(t, checker.Check(&outage.run))
 }
