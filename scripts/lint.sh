@@ -44,7 +44,7 @@ module() (cd "$1" && go mod tidy -diff && lint -tags long ./...)
 
 # The packages for users, with the adapters.
 for_32_bits() (
-	export GOARCH=386 CGO_ENABLED=0
+	export GOARCH=386
 	go build ./client/... ./design ./ferrytest ./transport/api ./transport/access || exit
 	for adapter in adapters/*/; do go build -C "$adapter" ./... || exit; done
 )
