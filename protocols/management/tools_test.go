@@ -174,7 +174,7 @@ func TestAnswersHaveTheFieldsThatRabbitmqadmin2Requires(t *testing.T) {
 		"enabled_plugins": [], "being_drained": false}`)
 	c.get("feature-flags").has(`{"0.desc": "", "0.doc_url": "", "0.stability": "stable", "0.provided_by": ""}`)
 
-	c.want(201, `PUT users/app {"password": "a long password", "tags": ["monitoring"]}`)
+	c.want(201, "PUT users/app"+userBody("monitoring"))
 	const described = `{"name": "app", "tags": ["monitoring"], "limits": {}, "password_hash": ""}`
 	c.get("users/app").has(described)
 	c.want(204, "PUT users/app "+described)
