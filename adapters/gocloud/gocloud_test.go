@@ -182,7 +182,8 @@ func TestDriver(t *testing.T) {
 		for i := range jobs / 2 { // Go Cloud fetches more ahead the faster they go
 			m, err := sub.Receive(ctx)
 			require.NoError(t, err)
-			if time.Sleep(time.Millisecond); i == 0 {
+			time.Sleep(time.Millisecond) // the job
+			if i == 0 {
 				m.Nack()
 			} else {
 				m.Ack()

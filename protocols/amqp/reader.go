@@ -52,7 +52,8 @@ func awaitCloseOk(frames *frame.Reader, nc net.Conn, discard func(frame.Frame)) 
 		if err != nil {
 			return
 		}
-		if discard(f); is[*frame.ConnectionCloseOk](f) {
+		discard(f)
+		if is[*frame.ConnectionCloseOk](f) {
 			return
 		}
 	}

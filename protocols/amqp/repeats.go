@@ -174,9 +174,10 @@ func (s *streak) leadsTo(m *frame.BasicPublish, queue string) bool {
 			fanout = fanout || (d.Exchange == m.Exchange && d.Type == "fanout")
 		case *frame.QueueBind:
 			if d.Exchange == m.Exchange && vhost.Clean(d.Queue) == queue {
-				if bound = true; mayMatch(d.RoutingKey, m.RoutingKey) {
+				if mayMatch(d.RoutingKey, m.RoutingKey) {
 					return true
 				}
+				bound = true
 			}
 		}
 	}
