@@ -45,27 +45,39 @@ func (q *queue) abandonsAtBack(v command.Version, m *message, delay int64) bool 
 	return delay > 0 || (protected && v.PassesAbandoned())
 }
 
-// shortLifeMillis is the longest time for which messages without a TTL wait behind one that may be poison.
-const shortLifeMillis = 60 * 60 * 1000
+const (
+	shortLifeMillis = 60 * 60 * 1000 // a message with less time left stays before those without a TTL
+	promptAttempts  = 2              // of a message that is left: so many restarts delay nothing
+	firstWaitMillis = 1000
+)
 
-// mayExpireAtBack reports whether a message would expire if it waited as long again, or soon while the next one can
-// wait. If it is poison, its TTL ends it.
-func (s *view) mayExpireAtBack(q *queue, sequence uint64, m *message) bool {
-	if m.expires.zero() {
-		return false
+// doublingWait returns a wait that is about as long as all earlier ones together. So a healthy message is hardly
+// delayed, and poison soon waits longer than its worker needs for a restart.
+func doublingWait(earlier uint32) int64 { return firstWaitMillis << min(earlier, 20) }
+
+// placeOfLeft returns the place of a message that was left. If it is poison and never goes to the back, its TTL ends it.
+func (s *view) placeOfLeft(q *queue, sequence uint64, m *message, delay int64) retryPlace {
+	atBack := q.abandonsAtBack(s.version, m, delay)
+	if !atBack || m.expires.zero() {
+		return retryPlace{delay: delay, atBack: atBack}
 	}
-	life := m.expires.int64() - s.steadyNow()
-	return life < s.clock.WallMillis-m.wall.int64() || (s.version.SparesLeft() && life < shortLifeMillis && !q.nextExpires(sequence, m))
+	switch life := m.expires.int64() - s.steadyNow(); {
+	case life < s.clock.WallMillis-m.wall.int64(): // it would expire if it waited as long again
+		return retryPlace{delay: delay}
+	case s.version.SparesLeft() && life < shortLifeMillis && q.nextLasts(sequence, m):
+		return retryPlace{delay: max(delay, min(doublingWait(m.failedAttempts()-endlessFailures), life/4))}
+	}
+	return retryPlace{delay: delay, atBack: true}
 }
 
-// nextExpires reports whether the message that follows one has a TTL. It may still be leased,
+// nextLasts reports whether a message without a TTL follows. It may still be leased,
 // because a closing worker returns its messages in order.
-func (q *queue) nextExpires(sequence uint64, m *message) bool {
+func (q *queue) nextLasts(sequence uint64, m *message) bool {
 	at, next, ready := q.readyListOf(m.subqueue).front()
 	if later := q.leased.Iter(); later.Seek(sequence) && (!ready || later.Key() < at) {
-		return !later.Value().expires.zero()
+		return later.Value().expires.zero()
 	}
-	return ready && !next.expires.zero()
+	return ready && next.expires.zero()
 }
 
 // abandoned adds the abandoned messages that wait for their backoff, are next in order, or have just gone to the

@@ -19,8 +19,8 @@ func (s *view) retryPlace(q *queue, c *consumer, sequence uint64, m *message, e 
 	v := s.version
 	endless := delay == 0 && e.reason == api.ReasonMessage && q.retriesEndlessly(m)
 	switch {
-	case e.reason == api.ReasonLeft && s.mayExpireAtBack(q, sequence, m):
-		return retryPlace{delay: delay}
+	case e.reason == api.ReasonLeft:
+		return s.placeOfLeft(q, sequence, m, delay)
 	case e.abandoned():
 		return retryPlace{delay: delay, atBack: q.abandonsAtBack(v, m, delay)}
 	case endless && c.taker.Door == sqsDoor && v.SlowsEndlessRetries():
@@ -52,7 +52,7 @@ func (s *state) putRetry(q *queue, sequence uint64, m message, p retryPlace) {
 func (e *ending) backsOff(v command.Version, m *message) bool {
 	if e.reason == api.ReasonLeft {
 		// It is mostly healthy. So it waits only if it keeps returning, and must not expire meanwhile.
-		return m.expires.zero() && (m.failedAttempts() >= endlessFailures || !v.SparesLeft())
+		return m.expires.zero() && (m.failedAttempts() > promptAttempts || !v.SparesLeft())
 	}
 	return e.failed || e.downstream || e.abandoned()
 }
@@ -65,6 +65,8 @@ func (e *ending) retryDelay(v command.Version, q *queue, m *message, grows bool)
 	switch {
 	case e.delay != 0 || !e.backsOff(v, m):
 		return int64(e.delay)
+	case e.reason == api.ReasonLeft && v.SparesLeft() && m.failedAttempts() < endlessFailures:
+		return min(retryDelay(&q.settings, m, m.failedAttempts()), doublingWait(m.failedAttempts()-1))
 	case e.downstream && grows, e.abandoned():
 		return retryDelay(&q.settings, m, m.failedAttempts())
 	}

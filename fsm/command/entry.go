@@ -302,8 +302,8 @@ func (v Version) KnowsReason(r api.Reason) bool {
 // PassesAbandoned reports whether a message that was often abandoned can go to the back without a delay.
 func (v Version) PassesAbandoned() bool { return v >= 9 }
 
-// SparesLeft reports whether a message that is returned with api.ReasonLeft gets its backoff only from its tenth
-// attempt on, and keeps its position before messages without a TTL if it expires soon.
+// SparesLeft reports whether a message that is returned with api.ReasonLeft waits only shortly before its tenth
+// attempt, and keeps its position before messages without a TTL if it expires soon.
 func (v Version) SparesLeft() bool { return v >= 10 }
 
 // PacksPages reports whether every replica packs dead letters in memory. It changes no result.

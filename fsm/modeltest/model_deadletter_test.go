@@ -216,12 +216,16 @@ func (m *Model) retry(q *queue, msg *message, e ending) {
 			failures = min(msg.attempts, msg.forgotten+uint32(len(msg.history)))
 		}
 		wait = delay(q.settings, msg, failures)
-	}
-	if wait > 0 {
-		msg.status, msg.at = retrying, m.clock.LeaseMillis+wait
+		if e.longest > 0 {
+			wait = min(wait, e.longest)
+		}
 	}
 	protected := m.version >= 9 && (q.settings.FailureLimit > 0 || delay(q.settings, msg, 1) > 0)
-	if (wait > 0 || protected) && e.abandoned && !e.stays && q.dlq != nil && min(msg.attempts, msg.forgotten+uint32(len(msg.history))) >= 10 {
+	passed := (wait > 0 || protected) && e.abandoned && q.dlq != nil && min(msg.attempts, msg.forgotten+uint32(len(msg.history))) >= 10
+	if wait = max(wait, onlyIf(passed, e.stepsAside)); wait > 0 {
+		msg.status, msg.at = retrying, m.clock.LeaseMillis+wait
+	}
+	if passed && !e.stays {
 		q.lastSeq++
 		msg.seq = q.lastSeq
 		q.sortBySeq()

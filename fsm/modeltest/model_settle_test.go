@@ -112,21 +112,26 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 		case api.ReasonDownstream:
 			e.outcome = downstream
 		case api.ReasonLeft:
-			e.retryDelay = held.expires == 0 && (m.version < 10 || min(held.attempts, held.forgotten+uint32(len(held.history))+1) >= 10)
+			attempts := min(held.attempts, held.forgotten+uint32(len(held.history))+1)
+			e.retryDelay = held.expires == 0 && (m.version < 10 || attempts >= 3)
 			life := held.expires - m.clock.SteadyMillis
-			soon := m.version >= 10 && life < 3_600_000 && !held.holder.queue.nextExpires(held)
-			e.stays = held.expires != 0 && (soon || life < m.clock.WallMillis-held.enqueued)
+			e.stays = held.expires != 0 && life < m.clock.WallMillis-held.enqueued
+			if m.version >= 10 && attempts < 10 {
+				e.longest = 500 << attempts
+			} else if m.version >= 10 && held.expires != 0 && !e.stays && life < 3_600_000 && held.holder.queue.nextLasts(held) {
+				e.stays, e.stepsAside = true, min(1000<<min(attempts-10, 20), life/4)
+			}
 		}
 	}
 	m.endLease(held, e)
 }
 
-// nextExpires reports whether the first message that is ready beside a leased one, or leased behind it, has a TTL.
-func (q *queue) nextExpires(held *message) bool {
+// nextLasts reports whether the first message that is ready beside a leased one, or leased behind it, has no TTL.
+func (q *queue) nextLasts(held *message) bool {
 	for _, msg := range q.messages {
 		waits := msg.status == ready && msg.subqueue == held.subqueue && !msg.aside && msg.reservedFor == nil
 		if waits || (msg.status == leased && msg.seq > held.seq) {
-			return msg.expires != 0
+			return msg.expires == 0
 		}
 	}
 	return false
@@ -195,6 +200,8 @@ type ending struct {
 	unread        bool    // the consumer did not get the message
 	abandoned     bool    // the consumer has closed during its first job, which is no failure
 	stays         bool    // the message keeps its position, however often it was abandoned
+	stepsAside    int64   // the time that it waits instead of going to the back
+	longest       int64   // of its backoff; 0: no bound
 	crash         bool    // the consumer was lost while it processed the message
 	text          string
 }

@@ -27,7 +27,7 @@ func Listed() []string {
 }
 
 // closeOfChannel is a change since the last release, in the words of docs/operations/upgrade.md.
-const closeOfChannel = "It no longer waits for a backoff before that"
+const closeOfChannel = "its backoff begins only with the third restart"
 
 // Changed returns the changes that a comparison with the last release avoids. A test finds each in the upgrade notes.
 func Changed() []string { return []string{closeOfChannel} }

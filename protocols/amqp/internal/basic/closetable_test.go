@@ -34,6 +34,8 @@ batch-after-cancel      abc      abc/XY         abc/XY   abc/XY  abc            
 request-with-ttl        abc      bca            bca      bca     bca               abc              abc
 poison-with-ttl         -        abc            abc      abc     abc               -                -
 request-before-mails    abc      abc            abc      abc     abc               abc              abc
+poison-before-mails     -        abc            abc      abc     abc               -                -
+much-poison             -        -              abc      -       -                 -                -
 two-restarts            abc      abc            abc      abc     abc               abc              abc
 get                     abc      abc            abc      abc     abc               abc              abc
 `
@@ -101,6 +103,8 @@ var closePrograms = map[string]struct {
 	"request-with-ttl":     {jobs: "abc", ttl: "abc", hasty: true, second: true, life: (*worker).start},
 	"poison-with-ttl":      {jobs: "Xabc", ttl: "Xabc", hasty: true, second: true, life: (*worker).workUntilPoison},
 	"request-before-mails": {jobs: "abc", ttl: "a", hasty: true, second: true, life: (*worker).start},
+	"poison-before-mails":  {jobs: "Xabc", ttl: "X", hasty: true, second: true, lives: 15, life: (*worker).workUntilPoison},
+	"much-poison":          {jobs: "XYabc", hasty: true, second: true, lives: 15, life: (*worker).workUntilPoison},
 	"two-restarts":         {jobs: "abc", hasty: true, second: true, lives: 2, life: (*worker).start},
 	"get":                  {jobs: "abc", life: func(w *worker) { w.get() }},
 }
@@ -159,6 +163,7 @@ func runCloses(t *testing.T, node *amqptest.Node, row, column string) string {
 		}
 	}
 	if !isPoison(p.jobs) {
+		w.eventually("a short wait ends", func() bool { return w.info().Retrying == 0 })
 		w.workUntilPoison()
 	}
 	var dead []byte
