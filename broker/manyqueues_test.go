@@ -160,9 +160,36 @@ func withBadDeploy(t *testing.T, test func(t *testing.T, s *takeStage)) {
 	})
 }
 
+func TestANewLoaderFillsItsBatchBesideABadDeploy(t *testing.T) {
+	withBadDeploy(t, func(t *testing.T, s *takeStage) {
+		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 6000))
+		require.NoError(t, err)
+		s.pollFor("neighbour", 10*time.Second, time.Hour, 2000)
+		require.Zero(t, s.readyIn("neighbour"))
+	})
+}
+
+func TestANewLoaderFillsItsBatchBesideManyFailingQueues(t *testing.T) {
+	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+		fail := func() {
+			s.settleEach(queues, smallBacklog, func(h client.Handle) client.Settlement { return h.Nack() })
+		}
+		fail()
+		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 500))
+		require.NoError(t, err)
+		for range 15 {
+			fail()
+			s.settleEach([]string{"neighbour"}, 1000, nil)
+			time.Sleep(time.Second)
+		}
+		require.Contains(t, s.reasons(queues[smallQueues-1]), api.ExplainPaced)
+		require.Zero(t, s.readyIn("neighbour"))
+	})
+}
+
 func TestTheFirstAckEndsTheWindowOfANewQueue(t *testing.T) {
 	withBadDeploy(t, func(t *testing.T, s *takeStage) {
-		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 3500))
+		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 4000))
 		require.NoError(t, err)
 		var taken []client.Taken
 		for range 10 {
@@ -170,7 +197,7 @@ func TestTheFirstAckEndsTheWindowOfANewQueue(t *testing.T) {
 			require.NoError(t, err)
 			taken = append(taken, more...)
 		}
-		require.InDelta(t, 1100, len(taken), 100, "a whole batch")
+		require.InDelta(t, 2500, len(taken), 100, "more does not fit into the heap")
 		_, err = s.near.Settle(t.Context(), taken[0].Handle.Ack())
 		require.NoError(t, err)
 		time.Sleep(2 * time.Second)

@@ -12,6 +12,7 @@ import (
 // batch of each would fill the memory. So the leader also brakes the whole shard (command.Brake):
 //
 //  1. A queue without a recent ack gets only a window of leases. Then it is paced until it has an ack or fewer leases.
+//     Its worker may be collecting a batch, so the leader can let it take more, step by step.
 //  2. The paced queues get their tokens in turn, so that many of them grow no faster than a few.
 //  3. A length limit makes only one dead letter for each new message, and none above twice the limit. The rest waits.
 //  4. The brake ends unless the leader repeats its command.
@@ -37,11 +38,22 @@ func (s *state) setBrake(c *command.Brake) Result {
 		return Result{Code: api.CodeUnsupported, Detail: "the brake needs machine version 10"}
 	case c.Window == 0 || c.EveryMillis == 0:
 		return Result{Code: api.CodeInvalid, Detail: "the window and the interval must be above 0"}
+	case len(c.Widened) > api.MaxItems:
+		return Result{Code: api.CodeInvalid, Detail: "the brake names too many queues"}
 	}
 	now := s.clock.LeaseMillis
 	s.brake = brake{until: now + brakeMillis, ackedAfter: max(0, now-int64(c.AckedMillis)), window: c.Window, every: c.EveryMillis}
+	for _, id := range c.Widened {
+		if q := s.queue(id); q != nil && q.pace != nil {
+			q.pace.tokens = max(q.pace.tokens, Widening(uint64(q.leased.Len())))
+			s.deliverLater(q)
+		}
+	}
 	return Result{}
 }
+
+// Widening returns the tokens that a queue with so many leases gets if a brake names it.
+func Widening(leased uint64) uint64 { return min(leased, api.MaxItems) }
 
 // expireBrake ends a brake that has run out, and lets the trims go on.
 func (s *state) expireBrake() {

@@ -115,6 +115,20 @@ func TestABrakeGivesConsumersAWindowUntilTheyAck(t *testing.T) {
 	require.Zero(t, d.slowed("q"))
 }
 
+func TestAWidenedQueueDoublesItsLeasesOnce(t *testing.T) {
+	d := newBrakeDriver(t, 10, "q", "other")
+	d.step(0, slowBrake, d.consume("q", 1), d.consume("other", 2))
+	wider := *slowBrake
+	wider.Widened = []uint64{d.queue("q").Incarnation, 99}
+	require.Len(t, d.step(0, &wider, &wider).Effects, 10)
+	require.Empty(t, d.step(1000, slowBrake).Effects)
+	require.Len(t, d.step(0, &wider).Effects, 20)
+	require.EqualValues(t, 10, d.queue("other").Leased)
+
+	wider.Widened = make([]uint64, api.MaxItems+1)
+	require.Equal(t, api.CodeInvalid, d.code(&wider))
+}
+
 func TestOnlyARecentAckLiftsTheWindow(t *testing.T) {
 	d := newBrakeDriver(t, 10, "old", "recent")
 	d.settleFirst(d.take("old"), api.ActionAck)

@@ -59,7 +59,7 @@ func everyCommand() []command.Command {
 		&command.AccessSet{Revision: 1 << 40, Document: []byte(`{"users":[]}`), Extras: []byte{1}, Whole: true, KeepRoutes: true, OwnAlternates: []string{"x"}},
 		&command.PoliciesDone{Revision: 3},
 		&command.Pace{Queue: "q", EveryMillis: 100},
-		&command.Brake{Window: 10, AckedMillis: 60_000, EveryMillis: 100},
+		&command.Brake{Window: 10, AckedMillis: 60_000, EveryMillis: 100, Widened: []uint64{3, 7}},
 		&command.Certificates{User: "u", Allowed: true},
 		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},
 		&command.Take{OpHeader: h, Consumer: 1 << 31, Queue: "q", MaxMessages: 9, MaxBytes: 10, LeaseMillis: 11, QueueLease: true, Door: "http"},

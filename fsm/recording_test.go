@@ -215,6 +215,7 @@ var testsOfUsers = []namedTest{
 	{"packed letters", packLetters},
 	{"closing workers", closeDuringJobs},
 	{"window of takes", TestABrakeGivesTakesAWindow},
+	{"widened windows", TestAWidenedQueueDoublesItsLeasesOnce},
 	{"window of consumers", TestABrakeGivesConsumersAWindowUntilTheyAck},
 	{"recent acks", TestOnlyARecentAckLiftsTheWindow},
 	{"turns of paced queues", TestPacedQueuesGetTheirTokensInTurn},

@@ -59,6 +59,7 @@ func (q *queue) noteAck(now int64) {
 // Unfinished describes the messages of a queue that were tried or trimmed, and are not done.
 type Unfinished struct {
 	Queue string
+	ID    uint64
 
 	Ready, Leased uint64 // dead letters do not count as ready
 	Tried         uint64 // memory of its leases and retries
@@ -71,6 +72,8 @@ type Unfinished struct {
 	Lacking uint64 // the acks that would outweigh its recent failures, beyond those that its leases may bring
 	Fails   bool   // Lacking is more than chance, or than the window of the brake allows
 	Rises   bool   // its leases become more, and acks do not outweigh that
+
+	Collects bool // it waits at the window of the brake, and hardly any of its messages have failed
 
 	AckedAt, FailedAt, TrimmedAt int64 // on the lease clock; 0: never. A trim that waits counts as made now.
 
@@ -133,7 +136,7 @@ func (s *view) Unfinished(all []Unfinished) []Unfinished {
 
 // unfinishedOf returns the figures of a queue. forwarded is the number of letters in all targets.
 func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
-	u := Unfinished{Queue: q.name, Ready: q.ready(), Leased: uint64(q.leased.Len()), Slowed: s.slowed(q),
+	u := Unfinished{Queue: q.name, ID: q.id, Ready: q.ready(), Leased: uint64(q.leased.Len()), Slowed: s.slowed(q),
 		Rises: q.trend.rising > 0, AckedAt: q.ackedAt, FailedAt: q.trend.failedAt, TrimmedAt: q.trend.trimmedAt}
 	if u.WaitsToTrim && q.trend.newLimit {
 		u.TrimmedAt = s.clock.LeaseMillis
@@ -152,7 +155,8 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.RetriesAhead, u.TakenAhead = s.unpackedLetters(uint64(q.history.retried)), s.unpackedLetters(q.taken)
 	// A message that fails again and again, or whose letter is deleted, leaves nothing that could fill the memory.
-	u.Kept = max(uint64(q.history.retried), q.triedCount()-u.Leased) + uint64(q.parked.Len())
+	retries := max(uint64(q.history.retried), q.triedCount()-u.Leased)
+	u.Kept = retries + uint64(q.parked.Len())
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
 		u.Kept += letters.messageCount()
 	}
@@ -161,6 +165,7 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*u.Kept) // a worker may reject at once, and ack in batches
 	u.Fails = u.Lacking > LackingLeast || (s.hasWindow(q) && u.Lacking >= acksPerFailure*uint64(s.brake.window))
+	u.Collects = q.pace != nil && s.atWindow(q) && u.Lacking == 0 && acksPerFailure*retries <= u.Leased
 	return u
 }
 

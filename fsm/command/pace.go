@@ -25,6 +25,8 @@ type Brake struct {
 	Window      uint32 // the leases of a queue without a recent ack
 	AckedMillis uint32 // how long an ack is recent
 	EveryMillis uint32 // the least time between two tokens of a paced queue
+
+	Widened []uint64 // the queues that may double their leases once, although they are at the window
 }
 
 func (*Brake) Kind() Kind { return KindBrake }
@@ -32,4 +34,5 @@ func (x *Brake) fields(f *codec) {
 	f.uint32(&x.Window)
 	f.uint32(&x.AckedMillis)
 	f.uint32(&x.EveryMillis)
+	f.numbers(&x.Widened)
 }

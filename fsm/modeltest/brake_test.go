@@ -25,6 +25,11 @@ func (m *Model) setBrake(x *command.Brake) Outcome {
 		return answer(api.CodeInvalid)
 	}
 	m.brake = brake{*x, m.clock.LeaseMillis}
+	for _, id := range x.Widened {
+		if q := m.queuesByID[id]; q != nil && !q.gone && q.pace.due != 0 {
+			q.pace.spent = q.acked - max(q.acked-q.pace.spent, uint64(q.leaseCount()))
+		}
+	}
 	return answer(api.CodeOK)
 }
 
@@ -67,7 +72,8 @@ func (m *Model) hasTurn(q *queue) bool {
 func (m *Model) limitsTrims(q *queue) bool { return m.brake.on() && !q.dropsDead(api.DeathOverflow) }
 
 func (g *generator) brake(t *rapid.T) Command {
-	return Command{Command: &command.Brake{Window: choose[uint32](t, "window", 0, 1, 1, 1, 1, 2, 2, 3),
+	widened := choose(t, "widened", nil, nil, nil, []uint64{1, 3}, []uint64{2, 3, 4, 5, 6, 99})
+	return Command{Command: &command.Brake{Window: choose[uint32](t, "window", 0, 1, 1, 1, 1, 2, 2, 3), Widened: widened,
 		AckedMillis: choose[uint32](t, "acked", 0, 1000, 300_000), EveryMillis: choose[uint32](t, "turns", 0, 100, 1500, 5000, 5000, 60_000, 60_000)}}
 }
 

@@ -121,6 +121,7 @@ func (p *pacer) trusts(leases uint64, now int64) int64 {
 type shares struct {
 	window  uint64 // its leases without a recent ack, and its retries and dead letters
 	trusted uint64 // its leases with one
+	wide    uint64 // its leases without one, while it collects a batch
 	slowed  uint64 // the number of queues that share the trickle
 }
 
@@ -148,12 +149,40 @@ func (p *pacer) divide(leases uint64, trust, now int64) shares {
 	n := max(1, slowed+working)
 	s := shares{window: max(1, leases/n), trusted: trustedLeases, slowed: max(1, slowed)}
 	if n <= fewQueues {
-		s.window = max(s.window, min(api.MaxItems, trustedTimes*leases/n))
+		s.wide = trustedTimes * leases / n
+		s.window = max(s.window, min(api.MaxItems, s.wide))
 	}
 	if trustedLeases > trustedTimes*leases {
 		s.trusted = trustedTimes * leases / trusted
 	}
 	return s
+}
+
+// widened returns the queues that may take more than their window. Until a message fails, a worker that collects a
+// large batch looks like one that never acks. Such a queue gets its wide share. While the heap has room, the failing
+// queues do not count, so that the others share all leases.
+func (p *pacer) widened(leases, wide uint64, room spare) (ids []uint64) {
+	var collecting uint64
+	for i := range p.queues {
+		if p.queues[i].Collects {
+			collecting++
+		}
+	}
+	if collecting <= fewQueues {
+		leases *= trustedTimes
+	}
+	left := room.heap - room.reserve/2
+	for i := range p.queues {
+		q := &p.queues[i]
+		more := fsm.Widening(q.Leased)
+		if !q.Collects || q.Ready == 0 || len(ids) == api.MaxItems {
+			continue
+		}
+		if next := q.Leased + more/2; next <= wide || (next <= leases/collecting && int64(more*leaseBytes) <= left) {
+			ids, left = append(ids, q.ID), left-int64(more*leaseBytes)
+		}
+	}
+	return ids
 }
 
 // plan returns the commands that the shard needs now, or nil if it is not short. now is the lease clock.
@@ -186,7 +215,9 @@ func (p *pacer) plan(room spare, version command.Version, now int64) (brake *com
 			paces = append(paces, &command.Pace{Queue: q.Queue, EveryMillis: uint32(min(every, intervalMax))})
 		}
 	}
-	return &command.Brake{Window: uint32(share.window), AckedMillis: uint32(trust), EveryMillis: uint32(every)}, paces
+	brake = &command.Brake{Window: uint32(share.window), AckedMillis: uint32(trust), EveryMillis: uint32(every)}
+	brake.Widened = p.widened(leases, share.wide, room)
+	return brake, paces
 }
 
 // pace looks at the queues after an entry, if the memory could be short. It does so during an alarm too.

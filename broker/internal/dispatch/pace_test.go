@@ -113,3 +113,30 @@ func TestAcksFromBeforeAShortageCountOnlyIfTheNextBatchesFit(t *testing.T) {
 		require.Equal(t, want, brake.AckedMillis)
 	}
 }
+
+func TestQueuesThatCollectShareTheLeasesWhileTheHeapHasRoom(t *testing.T) {
+	for name, c := range map[string]struct {
+		queues, leased uint64
+		heap           int64
+		widened        int
+	}{
+		"a loader":                     {1, 9000, 2 * pacedReserve, 1},
+		"a loader with all leases":     {1, 10_500, 2 * pacedReserve, 0},
+		"a full heap":                  {1, 1000, pacedReserve / 2, 0},
+		"room for two of five loaders": {5, 1000, pacedReserve, 2},
+		"many silent workers":          {200, 10, 2 * pacedReserve, 0},
+	} {
+		collecting := spread(c.queues, fsm.Unfinished{Ready: 5000, Leased: c.leased, Collects: true})
+		p := pacer{queues: append(spread(50, failing(40<<20, 0)), collecting...)}
+		brake, _ := p.plan(spare{heap: c.heap, reserve: pacedReserve}, 10, pacedNow)
+		require.Len(t, brake.Widened, c.widened, name)
+	}
+}
+
+func TestBesideOneFailingQueueALoaderGetsHalfOfTheLeasesInAFullHeap(t *testing.T) {
+	for leased, widened := range map[uint64]int{4500: 1, 5000: 0} {
+		p := pacer{queues: append(spread(1, failing(40<<20, 0)), fsm.Unfinished{Ready: 5000, Leased: leased, Collects: true})}
+		brake, _ := p.plan(spare{heap: -pacedReserve, reserve: pacedReserve}, 10, pacedNow)
+		require.Len(t, brake.Widened, widened)
+	}
+}

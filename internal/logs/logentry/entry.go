@@ -52,7 +52,7 @@ func describe(x command.Command) (c logjson.Command) {
 	case *command.Pace:
 		c.Queue, c.EveryMillis = x.Queue, x.EveryMillis
 	case *command.Brake:
-		c.Window, c.AckedMillis, c.EveryMillis = x.Window, x.AckedMillis, x.EveryMillis
+		c.Window, c.AckedMillis, c.EveryMillis, c.Widened = x.Window, x.AckedMillis, x.EveryMillis, x.Widened
 	case *command.Open:
 		c.Session, c.IdleMillis, c.User = id(x.Session), x.IdleExpiryMillis, x.Principal
 	case *command.Attach:

@@ -96,6 +96,7 @@ type Command struct {
 	EveryMillis    uint32             `json:"every,omitempty"`        // pace, brake
 	Window         uint32             `json:"window,omitempty"`       // brake
 	AckedMillis    uint32             `json:"acked_within,omitempty"` // brake
+	Widened        []uint64           `json:"widened,omitempty"`      // brake: IDs of queues
 	Polled         bool               `json:"polled,omitempty"`       // request: a worker polls its queue
 	Version        uint16             `json:"version,omitempty"`      // version: new machine version
 
