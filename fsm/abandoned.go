@@ -48,12 +48,12 @@ func (q *queue) abandonsAtBack(v command.Version, m *message, delay int64) bool 
 const (
 	shortLifeMillis = 60 * 60 * 1000 // a message with less time left stays before those without a TTL
 	promptAttempts  = 2              // of a message that is left: so many restarts delay nothing
-	firstWaitMillis = 1000
+	firstWaitMillis = 4000
 )
 
-// doublingWait returns a wait that is about as long as all earlier ones together. So a healthy message is hardly
-// delayed, and poison soon waits longer than its worker needs for a restart.
-func doublingWait(earlier uint32) int64 { return firstWaitMillis << min(earlier, 20) }
+// growingWait returns a wait that is four times the one before. So a few restarts hardly delay a healthy message,
+// and poison soon waits longer than its worker needs for a restart.
+func growingWait(earlier uint32) int64 { return firstWaitMillis << (2 * min(earlier, 10)) }
 
 // placeOfLeft returns the place of a message that was left. If it is poison and never goes to the back, its TTL ends it.
 func (s *view) placeOfLeft(q *queue, sequence uint64, m *message, delay int64) retryPlace {
@@ -65,7 +65,7 @@ func (s *view) placeOfLeft(q *queue, sequence uint64, m *message, delay int64) r
 	case life < s.clock.WallMillis-m.wall.int64(): // it would expire if it waited as long again
 		return retryPlace{delay: delay}
 	case s.version.SparesLeft() && life < shortLifeMillis && q.nextLasts(sequence, m):
-		return retryPlace{delay: max(delay, min(doublingWait(m.failedAttempts()-endlessFailures), life/4))}
+		return retryPlace{delay: max(delay, min(growingWait(m.failedAttempts()-endlessFailures), life/4))}
 	}
 	return retryPlace{delay: delay, atBack: true}
 }

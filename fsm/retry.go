@@ -66,7 +66,7 @@ func (e *ending) retryDelay(v command.Version, q *queue, m *message, grows bool)
 	case e.delay != 0 || !e.backsOff(v, m):
 		return int64(e.delay)
 	case e.reason == api.ReasonLeft && v.SparesLeft() && m.failedAttempts() < endlessFailures:
-		return min(retryDelay(&q.settings, m, m.failedAttempts()), doublingWait(m.failedAttempts()-1))
+		return min(retryDelay(&q.settings, m, m.failedAttempts()), growingWait(m.failedAttempts()-promptAttempts-1))
 	case e.downstream && grows, e.abandoned():
 		return retryDelay(&q.settings, m, m.failedAttempts())
 	}

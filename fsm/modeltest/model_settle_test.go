@@ -117,9 +117,9 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 			life := held.expires - m.clock.SteadyMillis
 			e.stays = held.expires != 0 && life < m.clock.WallMillis-held.enqueued
 			if m.version >= 10 && attempts < 10 {
-				e.longest = 500 << attempts
+				e.longest = 1000 << (2 * attempts) / 16
 			} else if m.version >= 10 && held.expires != 0 && !e.stays && life < 3_600_000 && held.holder.queue.nextLasts(held) {
-				e.stays, e.stepsAside = true, min(1000<<min(attempts-10, 20), life/4)
+				e.stays, e.stepsAside = true, min(4000<<min(2*(attempts-10), 20), life/4)
 			}
 		}
 	}
