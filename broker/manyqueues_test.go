@@ -170,36 +170,43 @@ func TestANewLoaderFillsItsBatchBesideABadDeploy(t *testing.T) {
 }
 
 func TestANewLoaderFillsItsBatchBesideManyFailingQueues(t *testing.T) {
-	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
-		fail := func() {
-			s.settleEach(queues, smallBacklog, func(h client.Handle) client.Settlement { return h.Nack() })
-		}
-		fail()
-		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 500))
-		require.NoError(t, err)
-		for range 15 {
-			fail()
-			s.settleEach([]string{"neighbour"}, 1000, nil)
-			time.Sleep(time.Second)
-		}
-		require.Contains(t, s.reasons(queues[smallQueues-1]), api.ExplainPaced)
-		require.Zero(t, s.readyIn("neighbour"))
-	})
+	for name, settle := range map[string]func(client.Handle) client.Settlement{
+		"nacks":   func(h client.Handle) client.Settlement { return h.Nack() },
+		"silence": nil,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+				s.settleEach(queues, smallBacklog, settle)
+				time.Sleep(10 * time.Second)
+				_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 200))
+				require.NoError(t, err)
+				for range 9 { // the leases last longer
+					s.settleEach(queues, smallBacklog, settle)
+					s.settleEach([]string{"neighbour"}, 1000, nil)
+					time.Sleep(time.Second)
+				}
+				require.Contains(t, s.reasons(queues[smallQueues-1]), api.ExplainPaced)
+				require.Zero(t, s.readyIn("neighbour"))
+			})
+		})
+	}
 }
 
 func TestTheFirstAckEndsTheWindowOfANewQueue(t *testing.T) {
 	withBadDeploy(t, func(t *testing.T, s *takeStage) {
-		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 4000))
+		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 6000))
 		require.NoError(t, err)
 		var taken []client.Taken
-		for range 10 {
+		for range 15 {
 			more, err := s.near.Take(t.Context(), "neighbour", client.TakeOptions{Max: 500, Wait: 4 * time.Second, Lease: time.Hour})
 			require.NoError(t, err)
 			taken = append(taken, more...)
 		}
-		require.InDelta(t, 2500, len(taken), 100, "more does not fit into the heap")
-		_, err = s.near.Settle(t.Context(), taken[0].Handle.Ack())
-		require.NoError(t, err)
+		require.InDelta(t, 4000, len(taken), 600, "the widest window")
+		for _, m := range taken[:1000] { // then it is within the share of a queue with acks
+			_, err = s.near.Settle(t.Context(), m.Handle.Ack())
+			require.NoError(t, err)
+		}
 		time.Sleep(2 * time.Second)
 		require.Equal(t, 1000, s.settleEach([]string{"neighbour"}, 1000, client.Handle.Ack))
 	})

@@ -73,8 +73,6 @@ type Unfinished struct {
 	Fails   bool   // Lacking is more than chance, or than the window of the brake allows
 	Rises   bool   // its leases become more, and acks do not outweigh that
 
-	Collects bool // it waits at the window of the brake, and hardly any of its messages have failed
-
 	AckedAt, FailedAt, TrimmedAt int64 // on the lease clock; 0: never. A trim that waits counts as made now.
 
 	Slowed
@@ -85,6 +83,10 @@ type Unfinished struct {
 type Slowed struct {
 	PacedMillis uint32 // the time between two tokens; 0: it is not paced
 	WaitsToTrim bool   // it is above its length limit
+
+	// CollectsSince is when it began to wait at the window of the brake, on the lease clock. It is 0 if it does not
+	// wait there, or if more than a few of its messages have failed.
+	CollectsSince int64
 }
 
 func (s *view) Slowed(queueID uint64) Slowed {
@@ -112,6 +114,9 @@ func (s *view) slowed(q *queue) Slowed {
 	slowed := Slowed{WaitsToTrim: s.waitsToTrim(q)}
 	if q.pace != nil {
 		slowed.PacedMillis = max(q.pace.every, s.brake.every)
+		if leased := uint64(q.leased.Len()); s.atWindow(q) && q.trend.lacking <= leased && acksPerFailure*q.retries() <= leased {
+			slowed.CollectsSince = q.pace.until
+		}
 	}
 	return slowed
 }
@@ -155,8 +160,7 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.RetriesAhead, u.TakenAhead = s.unpackedLetters(uint64(q.history.retried)), s.unpackedLetters(q.taken)
 	// A message that fails again and again, or whose letter is deleted, leaves nothing that could fill the memory.
-	retries := max(uint64(q.history.retried), q.triedCount()-u.Leased)
-	u.Kept = retries + uint64(q.parked.Len())
+	u.Kept = q.retries() + uint64(q.parked.Len())
 	if letters, ok := s.queues.Get(q.deadLetter); ok {
 		u.Kept += letters.messageCount()
 	}
@@ -165,8 +169,12 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.Lacking = min(less(q.trend.lacking, u.Leased), acksPerFailure*u.Kept) // a worker may reject at once, and ack in batches
 	u.Fails = u.Lacking > LackingLeast || (s.hasWindow(q) && u.Lacking >= acksPerFailure*uint64(s.brake.window))
-	u.Collects = q.pace != nil && s.atWindow(q) && u.Lacking == 0 && acksPerFailure*retries <= u.Leased
 	return u
+}
+
+// retries returns the number of messages that have failed or were put off, and are not done.
+func (q *queue) retries() uint64 {
+	return max(uint64(q.history.retried), q.triedCount()-uint64(q.leased.Len()))
 }
 
 // unpackedLetters returns what so many leases or retries of one queue add to MessageMemory as dead letters.

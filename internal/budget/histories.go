@@ -26,6 +26,17 @@ func (s *Share) HeapCapacity() int64 { return s.decided().heapCapacity }
 // SetOthersHeap records the least HeapCapacity of the other replicas, or 0.
 func (s *Share) SetOthersHeap(capacity int64) { s.othersHeap.Store(capacity) }
 
+// HeapLeft returns how far the fullest heap of any replica is from the alarm that stops all shards. Unlike Spare, it
+// keeps nothing free for later dead letters. s may be nil.
+func (s *Share) HeapLeft() int64 {
+	_, left := s.IDs()
+	if s == nil {
+		return left
+	}
+	own := s.HeapCapacity()
+	return left - max(0, own-cmp.Or(s.othersHeap.Load(), own))
+}
+
 // heapHoldsAll is the number of reserves before the heap's alarm from which small queues are held too, see usableHeap.
 const heapHoldsAll = 3
 

@@ -24,6 +24,7 @@ import (
 const (
 	marginPart     = 4 // of the leases and retries: a snapshot copies so much of them
 	letterReserves = 5 // the largest margin for dead letters
+	wideReserves   = 5 // that wider windows leave free on the heap
 
 	lookPart  = 16 // of a reserve: after so much growth the leader looks again
 	lookEvery = time.Second
@@ -39,6 +40,7 @@ const (
 	ackedMillis   = 5 * 60_000 // for an ack
 	intervalMax   = 10_000     // of a command.Pace, so that it runs out within 40 s
 	sharedSlowest = 1000       // the trickle of many queues, whose failures must come often enough to prolong the pacing
+	waveMillis    = 2000       // queues that come to their window within about so long may have the same bad deploy
 	logMillis     = 60_000
 )
 
@@ -46,7 +48,10 @@ const (
 var trickleMillis = [...]uint64{100, 1000, 10_000}
 
 // spare is the memory that stored messages can still add before small queues are held.
-type spare struct{ heap, backlog, reserve int64 }
+type spare struct {
+	heap, backlog, reserve int64
+	measured               int64 // see Share.HeapLeft
+}
 
 // lacks returns the memory by which the shard is short. It is not short at 0 or less.
 func (room spare) lacks(queues []fsm.Unfinished, now int64) int64 {
@@ -159,26 +164,28 @@ func (p *pacer) divide(leases uint64, trust, now int64) shares {
 }
 
 // widened returns the queues that may take more than their window. Until a message fails, a worker that collects a
-// large batch looks like one that never acks. Such a queue gets its wide share. While the heap has room, the failing
-// queues do not count, so that the others share all leases.
+// large batch looks like one that never acks. Such a queue gets its wide share. While the heap has room, it shares the
+// leases only with the queues that began to wait at about the same time, because a bad deploy hits its queues at once.
 func (p *pacer) widened(leases, wide uint64, room spare) (ids []uint64) {
-	var collecting uint64
-	for i := range p.queues {
-		if p.queues[i].Collects {
-			collecting++
-		}
-	}
-	if collecting <= fewQueues {
-		leases *= trustedTimes
-	}
-	left := room.heap - room.reserve/2
+	waves, left := map[int64]uint64{}, room.measured-wideReserves*room.reserve
 	for i := range p.queues {
 		q := &p.queues[i]
-		more := fsm.Widening(q.Leased)
-		if !q.Collects || q.Ready == 0 || len(ids) == api.MaxItems {
+		if left -= int64(q.Tried) / marginPart; q.CollectsSince != 0 {
+			waves[q.CollectsSince/waveMillis]++
+		}
+	}
+	for i := range p.queues {
+		q := &p.queues[i]
+		if q.CollectsSince == 0 || q.Ready == 0 || len(ids) == api.MaxItems {
 			continue
 		}
-		if next := q.Leased + more/2; next <= wide || (next <= leases/collecting && int64(more*leaseBytes) <= left) {
+		wave, more := q.CollectsSince/waveMillis, fsm.Widening(q.Leased)
+		alike := waves[wave-1] + waves[wave] + waves[wave+1]
+		share := leases / alike
+		if alike <= fewQueues {
+			share *= trustedTimes
+		}
+		if next := q.Leased + more/2; next <= wide || (next <= share && int64(more*leaseBytes) <= left) {
 			ids, left = append(ids, q.ID), left-int64(more*leaseBytes)
 		}
 	}
@@ -251,6 +258,7 @@ func (d *Dispatcher) pace() {
 // logSlowed logs how many queues are paced or wait to trim, and reports whether there are any.
 func (d *Dispatcher) logSlowed() bool {
 	var paced, trims []string
+	slices.SortStableFunc(d.pacer.queues, func(a, b fsm.Unfinished) int { return cmp.Compare(a.CollectsSince, b.CollectsSince) }) // as in Held
 	for i := range d.pacer.queues {
 		if q := &d.pacer.queues[i]; q.PacedMillis != 0 {
 			paced = append(paced, q.Queue)

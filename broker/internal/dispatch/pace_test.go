@@ -51,7 +51,7 @@ func TestTheSumOfAllQueuesMakesAShardShort(t *testing.T) {
 		"a backlog without any workers": {fsm.Unfinished{Ready: 5_000_000}, -mib, -mib, false},
 	} {
 		for _, n := range []uint64{1, 50, 2000} {
-			lacks := spare{c.heap, c.backlog, pacedReserve}.lacks(spread(n, c.queue), pacedNow)
+			lacks := spare{heap: c.heap, backlog: c.backlog, reserve: pacedReserve}.lacks(spread(n, c.queue), pacedNow)
 			require.Equal(t, c.short, lacks > 0, "%s in %d queues", name, n)
 		}
 	}
@@ -68,7 +68,7 @@ func TestPacedQueuesShareATrickleThatSlowsWithTheRoom(t *testing.T) {
 		{50, 1, 5000}, {2000, 1, 200_000}, {2000, pacedReserve, 2_000_000},
 	} {
 		p := pacer{queues: spread(c.queues, failing(tried, 0))}
-		brake, paces := p.plan(spare{tried/marginPart - c.lacks, tried, pacedReserve}, 9, pacedNow)
+		brake, paces := p.plan(spare{heap: tried/marginPart - c.lacks, backlog: tried, reserve: pacedReserve}, 9, pacedNow)
 		require.Equal(t, c.every, brake.EveryMillis, "%+v", c)
 		require.Len(t, paces, int(c.queues))
 		require.Equal(t, min(c.every, intervalMax), paces[0].(*command.Pace).EveryMillis)
@@ -114,29 +114,34 @@ func TestAcksFromBeforeAShortageCountOnlyIfTheNextBatchesFit(t *testing.T) {
 	}
 }
 
+func collecting(leased uint64, since int64) fsm.Unfinished {
+	return fsm.Unfinished{Ready: 5000, Leased: leased, Slowed: fsm.Slowed{PacedMillis: 1000, CollectsSince: since}}
+}
+
 func TestQueuesThatCollectShareTheLeasesWhileTheHeapHasRoom(t *testing.T) {
+	const full = wideReserves*pacedReserve + 40<<20/marginPart
 	for name, c := range map[string]struct {
-		queues, leased uint64
-		heap           int64
-		widened        int
+		queues  []fsm.Unfinished
+		heap    int64
+		widened int
 	}{
-		"a loader":                     {1, 9000, 2 * pacedReserve, 1},
-		"a loader with all leases":     {1, 10_500, 2 * pacedReserve, 0},
-		"a full heap":                  {1, 1000, pacedReserve / 2, 0},
-		"room for two of five loaders": {5, 1000, pacedReserve, 2},
-		"many silent workers":          {200, 10, 2 * pacedReserve, 0},
+		"a loader":                     {spread(1, collecting(9000, pacedNow)), 2 * full, 1},
+		"a loader with all leases":     {spread(1, collecting(10_500, pacedNow)), 2 * full, 0},
+		"a full heap":                  {spread(1, collecting(1000, pacedNow)), full, 0},
+		"room for two of five loaders": {spread(5, collecting(1000, pacedNow)), full + pacedReserve/2, 2},
+		"many silent workers":          {spread(200, collecting(10, pacedNow)), 2 * full, 0},
+		"and a later loader":           {append(spread(200, collecting(10, pacedNow-10_000)), collecting(9000, pacedNow)), 2 * full, 1},
 	} {
-		collecting := spread(c.queues, fsm.Unfinished{Ready: 5000, Leased: c.leased, Collects: true})
-		p := pacer{queues: append(spread(50, failing(40<<20, 0)), collecting...)}
-		brake, _ := p.plan(spare{heap: c.heap, reserve: pacedReserve}, 10, pacedNow)
+		p := pacer{queues: append(spread(50, failing(40<<20, 0)), c.queues...)}
+		brake, _ := p.plan(spare{measured: c.heap, reserve: pacedReserve}, 10, pacedNow)
 		require.Len(t, brake.Widened, c.widened, name)
 	}
 }
 
 func TestBesideOneFailingQueueALoaderGetsHalfOfTheLeasesInAFullHeap(t *testing.T) {
 	for leased, widened := range map[uint64]int{4500: 1, 5000: 0} {
-		p := pacer{queues: append(spread(1, failing(40<<20, 0)), fsm.Unfinished{Ready: 5000, Leased: leased, Collects: true})}
-		brake, _ := p.plan(spare{heap: -pacedReserve, reserve: pacedReserve}, 10, pacedNow)
+		p := pacer{queues: append(spread(1, failing(40<<20, 0)), collecting(leased, pacedNow))}
+		brake, _ := p.plan(spare{reserve: pacedReserve}, 10, pacedNow)
 		require.Len(t, brake.Widened, widened)
 	}
 }
