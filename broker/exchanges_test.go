@@ -34,6 +34,8 @@ func exchangeRightsRows() []rightsRow {
 			return transport.ExchangeCreate{OpHeader: h, Name: "r", Exchange: api.Exchange{Alternate: "t"}}
 		}),
 		row(transport.OpExchangeDelete, "manage:t", func(h header) payload { return transport.ExchangeDelete{OpHeader: h, Name: "t"} }),
+		row(transport.OpExchangeRelabel, "manage:t", func(h header) payload { return transport.ExchangeRelabel{OpHeader: h, Name: "t"} }),
+		query("publish:t", transport.QueryKeys, "t"),
 		row(transport.OpBind, "consume:t manage:q publish:q", func(h header) payload {
 			return transport.Bind{OpHeader: h, Binding: api.Binding{Source: "t", Destination: "q"}}
 		}),

@@ -200,6 +200,11 @@ var operations = []operation{
 		event: as(func(x *command.ExchangeDelete) AuditEvent { return AuditEvent{Op: "exchange delete", Name: x.Name} }),
 	},
 	{
+		op: transport.OpExchangeRelabel, kind: command.KindExchangeRelabel, decode: decodeExchangeRelabel, forward: anyNode,
+		right: onName(access.Declare), audit: always,
+		event: as(func(x *command.ExchangeRelabel) AuditEvent { return AuditEvent{Op: "exchange update", Name: x.Name} }),
+	},
+	{
 		op: transport.OpBind, kind: command.KindBind, decode: decodeBind, forward: anyNode,
 		right: by(checkBind), audit: always,
 		event: as(func(x *command.Bind) AuditEvent { return bindingEvent("bind", &x.Binding) }),

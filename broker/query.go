@@ -114,9 +114,9 @@ type earlyRead struct {
 }
 
 // readEarly starts an earlyRead, if the rules that the node has now allow the query. It does so only for the
-// queries that check a declaration: the labels of a queue, an exchange, or a binding.
+// queries that check a declaration: the labels of a queue, an exchange, or a binding. SNS reads the keys before each publish.
 func (c *conn) readEarly(ctx context.Context, q transport.Query) *earlyRead {
-	if q.Stale || (q.Kind != transport.QueryLabels && q.Kind != transport.QueryExchange && q.Kind != transport.QueryBound) {
+	if q.Stale || !slices.Contains([]string{transport.QueryLabels, transport.QueryExchange, transport.QueryBound, transport.QueryKeys}, q.Kind) {
 		return nil
 	}
 	r, x := c.rightsUnder(c.b.rules.applied.Load().Rules), c.b.queries.route(q)
@@ -257,7 +257,7 @@ var queryScopes = map[string]scope{
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
 	transport.QuerySchedules: ofEither, transport.QuerySchedule: ofName,
 	transport.QuerySchedulesNamed: ofAll, transport.QuerySchedulesLate: ofAll, transport.QueryHiddenTotals: ofAll,
-	transport.QueryUses: ofAll, transport.QuerySummaries: ofAll,
+	transport.QueryKeys: ofName, transport.QueryUses: ofAll, transport.QuerySummaries: ofAll,
 }
 
 // nameOf returns the queue or topic of a query.
@@ -353,6 +353,10 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		return transport.QueryReply{}, x.unknown
 	case x.Kind == transport.QuerySummaries && !qs.shards.main.version().ListsSummaries():
 		return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "summaries of queues need machine version 6")
+	case x.Kind == transport.QueryKeys:
+		if err := x.shards[0].require(command.VersionSNS, "reading the keys of an exchange"); err != nil {
+			return transport.QueryReply{}, err
+		}
 	// Exchanges and schedules came with VersionTakes, and an older leader would answer with a list of queues. A
 	// merged query needs no check, because shards came with the same version. Any other has exactly one shard.
 	case isExchangeQuery(x.Kind) && !x.merged:

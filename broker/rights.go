@@ -229,6 +229,8 @@ func (r rights) checkQuery(q *transport.Query) string {
 			return ""
 		}
 		return r.need(q.Name, access.Any)
+	case transport.QueryKeys:
+		return r.need(q.Name, access.ToExchange)
 	case transport.QueryBound:
 		return "" // boundFor checks the rights, and gives a user without them an empty list
 	case transport.QueryExplain:

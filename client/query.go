@@ -71,7 +71,8 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	switch q.Kind {
 	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions,
 		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels, transport.QuerySchedule,
-		transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange, transport.QueryBound:
+		transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange, transport.QueryBound,
+		transport.QueryKeys:
 		if err := checkQueue(name, q.Name); err != nil {
 			return 0, err
 		}

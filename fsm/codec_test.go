@@ -48,6 +48,7 @@ func everyCommand() []command.Command {
 		&command.TopicDelete{OpHeader: h, Topic: "t", IfUnused: true},
 		&command.ExchangeCreate{OpHeader: h, PolicyOwner: "boss", Name: "x", Exchange: api.Exchange{Type: api.ExchangeTopic, AutoDelete: true, Internal: true, Delayed: true,
 			Alternate: "rest", HashHeader: "user", HashProperty: "timestamp", Labels: []api.Label{{Name: "team", Value: "billing"}}}},
+		&command.ExchangeRelabel{OpHeader: h, Name: "x", Set: []api.Label{{Name: "sqs.a", Value: "1"}}, Remove: []string{"sqs.b"}},
 		&command.ExchangeDelete{OpHeader: h, Name: "x", IfUnused: true},
 		&command.Bind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "y", ToExchange: true, Key: "k", Arguments: []byte("\x01at\x01")}},
 		&command.Unbind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")}},

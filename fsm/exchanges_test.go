@@ -99,3 +99,20 @@ func TestANewGenerationDropsTheExchangesOfOtherShards(t *testing.T) {
 	counted, _ := d.s.Exchanges().BuiltIn("", "", 10)
 	require.Equal(t, []api.ExchangeInfo{{Name: "vhost.b.amq.default", PublishedIn: 1}}, counted)
 }
+
+func TestOnlyTheLabelsOfSQSChangeInAnExchange(t *testing.T) {
+	d := newDriver(t)
+	d.ok(&command.SetVersion{Version: 9})
+	d.ok(&command.ExchangeCreate{OpHeader: d.op(), Name: "x", Exchange: api.Exchange{Labels: []api.Label{{Name: "amqp.a", Value: "1"}, {Name: "sqs.a", Value: "1"}}}})
+	relabel := func(name, value string, remove ...string) api.Code {
+		return d.code(&command.ExchangeRelabel{OpHeader: d.op(), Name: "x", Set: []api.Label{{Name: name, Value: value}}, Remove: remove})
+	}
+	require.Equal(t, api.CodeUnsupported, relabel("sqs.b", "2"))
+	d.ok(&command.SetVersion{Version: 10})
+	require.Equal(t, api.CodeInvalid, relabel("amqp.a", "2"))
+	require.Equal(t, api.CodeInvalid, relabel("sqs.b", "2", "amqp.a"))
+	require.Equal(t, api.CodeTooLarge, relabel("sqs.b", string(make([]byte, api.MaxExchangeLabelBytes))))
+	require.Equal(t, api.CodeOK, relabel("sqs.b", "2", "sqs.a"))
+	e, _ := copyOf(t, d.s).Exchanges().Get("x")
+	require.Equal(t, []api.Label{{Name: "amqp.a", Value: "1"}, {Name: "sqs.b", Value: "2"}}, e.Exchange.Labels)
+}

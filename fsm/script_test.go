@@ -456,6 +456,6 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseSettings: "settings", api.CauseFilter: "filter", api.CauseOtherTopic: "other_topic", api.CausePlainQueue: "plain_queue",
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
 	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
-	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange",
+	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange", api.CauseIDReused: "id_reused",
 	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached", api.CauseIDTaken: "id_taken", api.CauseWaiting: "waiting",
 	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

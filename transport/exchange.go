@@ -24,6 +24,9 @@ const (
 	// QueryBound has a Binding as its Body, and the source as its Name. The BindingList has that binding only
 	// if a Bind of this user would succeed and change nothing. It is empty before machine version 5.
 	QueryBound = "bound"
+
+	// QueryKeys returns a KeyList of the exchange Name, from the key After on. It needs machine version 10.
+	QueryKeys = "keys"
 )
 
 // ExchangeCreate creates an exchange. If it exists, the result is CodeDuplicate, with CauseSettings if
@@ -39,6 +42,15 @@ type ExchangeDelete struct {
 	OpHeader
 	Name     string
 	IfUnused bool `body:"required"` // only if it is the source of no binding
+}
+
+// ExchangeRelabel removes labels of an exchange, and then sets others. Their names must begin with
+// api.ChangingLabels. It needs machine version 10.
+type ExchangeRelabel struct {
+	OpHeader
+	Name   string
+	Set    []api.Label
+	Remove []string `body:"required"`
 }
 
 // Bind adds a binding. If it exists, the result is CodeDuplicate.
@@ -64,6 +76,26 @@ type BindingList struct {
 	Bindings []api.BindingInfo
 	More     bool `body:"required"`
 }
+
+// KeyList is a page of the keys of an exchange's bindings, with the labels of the exchange.
+type KeyList struct {
+	Labels []api.Label
+	Keys   []KeyInfo
+	Next   string `body:"required"` // the first key of the next page; "": there is none
+}
+
+// KeyInfo describes the bindings with one key, and names neither their destinations nor their owners.
+type KeyInfo struct {
+	Key        string
+	Subscribes bool   // one of them is a subscription of SNS, which the other fields describe
+	Arguments  []byte // of its highest revision
+	Delay      string `body:"required"` // the DelaySeconds of its queue, or ""
+}
+
+func (e ExchangeRelabel) AppendTo(dst []byte) []byte   { return appendBody(dst, &e) }
+func (e *ExchangeRelabel) Decode(payload []byte) error { return Unmarshal(payload, e) }
+func (l KeyList) AppendTo(dst []byte) []byte           { return appendBody(dst, &l) }
+func (l *KeyList) Decode(payload []byte) error         { return Unmarshal(payload, l) }
 
 func (e ExchangeCreate) AppendTo(dst []byte) []byte   { return appendBody(dst, &e) }
 func (e *ExchangeCreate) Decode(payload []byte) error { return Unmarshal(payload, e) }

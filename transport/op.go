@@ -58,6 +58,8 @@ const (
 	OpQuery   Op = 48 // Query; answered by QueryReply or Error
 	OpControl Op = 49 // Control (membership, leadership); answered by QueryReply or Error
 	OpWatch   Op = 50 // Watch; answered by QueryReply or Error
+
+	OpExchangeRelabel Op = 51 // ExchangeRelabel
 )
 
 // Ops a server sends to a client.
@@ -101,7 +103,7 @@ var opNames = map[Op]string{
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",
 	OpWatch: "Watch", OpPeerWatch: "PeerWatch", OpPeerWatchReply: "PeerWatchReply",
-	OpRoute: "Route", OpSchedule: "Schedule",
+	OpRoute: "Route", OpSchedule: "Schedule", OpExchangeRelabel: "ExchangeRelabel",
 }
 
 // String returns the name of the op, as in the documentation.

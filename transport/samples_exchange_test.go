@@ -14,6 +14,10 @@ func exchangeSamples() []sample {
 	return []sample{
 		of("exchangecreate", OpExchangeCreate, 70, ExchangeCreate{OpHeader: head(80), Name: "orders", Exchange: exchange}),
 		of("exchangedelete", OpExchangeDelete, 71, ExchangeDelete{OpHeader: head(81), Name: "orders", IfUnused: true}),
+		of("exchangerelabel", OpExchangeRelabel, 76, ExchangeRelabel{OpHeader: head(84), Name: "orders",
+			Set: []api.Label{{Name: "sqs.tag.team", Value: "billing"}}, Remove: []string{"sqs.DisplayName"}}),
+		reply("queryreply-keys", 77, &KeyList{Labels: exchange.Labels, Next: "b",
+			Keys: []KeyInfo{{Key: "a", Subscribes: true, Arguments: binding.Arguments, Delay: "5"}}}),
 		of("bind", OpBind, 72, Bind{OpHeader: head(82), Binding: binding}),
 		of("unbind", OpUnbind, 73, Unbind{OpHeader: head(83), Binding: binding}),
 		reply("queryreply-exchanges", 74, &ExchangeList{More: true,

@@ -62,19 +62,20 @@ const (
 	KindQueueOptions Kind = 36
 	KindQueueTouch   Kind = 37
 
-	KindExchangeCreate Kind = 38
-	KindExchangeDelete Kind = 39
-	KindBind           Kind = 40
-	KindUnbind         Kind = 41
-	KindSetCredit      Kind = 42
-	KindRoute          Kind = 43
-	KindSchedule       Kind = 44
-	KindScheduleTick   Kind = 45
-	KindProcessEnded   Kind = 46
-	KindQueueChange    Kind = 47
-	KindPoliciesDone   Kind = 48
-	KindPace           Kind = 49
-	KindBrake          Kind = 50
+	KindExchangeCreate  Kind = 38
+	KindExchangeDelete  Kind = 39
+	KindBind            Kind = 40
+	KindUnbind          Kind = 41
+	KindSetCredit       Kind = 42
+	KindRoute           Kind = 43
+	KindSchedule        Kind = 44
+	KindScheduleTick    Kind = 45
+	KindProcessEnded    Kind = 46
+	KindQueueChange     Kind = 47
+	KindPoliciesDone    Kind = 48
+	KindPace            Kind = 49
+	KindBrake           Kind = 50
+	KindExchangeRelabel Kind = 51
 )
 
 // table has, for each kind, its name in dumps of the log and a function that makes an empty command.
@@ -133,6 +134,8 @@ var table = [...]struct {
 	KindPoliciesDone:   {"policiesdone", func() Command { return new(PoliciesDone) }},
 	KindPace:           {"pace", func() Command { return new(Pace) }},
 	KindBrake:          {"brake", func() Command { return new(Brake) }},
+
+	KindExchangeRelabel: {"exchangerelabel", func() Command { return new(ExchangeRelabel) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

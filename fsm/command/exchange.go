@@ -15,6 +15,9 @@ func (v Version) KeepsExchanges() bool { return v >= VersionTakes }
 // VersionHash is the first version with consistent-hash exchanges.
 const VersionHash Version = 5
 
+// VersionSNS is the first version with ExchangeRelabel, api.CauseIDReused and the query for the keys of an exchange.
+const VersionSNS Version = 10
+
 // ExchangeCreate makes an exchange unless it exists.
 type ExchangeCreate struct {
 	OpHeader
@@ -59,6 +62,24 @@ func (x *ExchangeDelete) fields(f *codec) {
 	f.bool(&x.IfUnused)
 }
 
+// ExchangeRelabel removes labels of an exchange, and then sets others.
+type ExchangeRelabel struct {
+	OpHeader
+	Name   string
+	Set    []api.Label
+	Remove []string
+}
+
+func (*ExchangeRelabel) Kind() Kind { return KindExchangeRelabel }
+func (x *ExchangeRelabel) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Name)
+	f.exchangeLabels(&x.Set)
+	for i := range resize(f, &x.Remove, 1) {
+		f.text(&x.Remove[i])
+	}
+}
+
 // Bind adds a binding unless it exists.
 type Bind struct {
 	OpHeader
@@ -90,9 +111,13 @@ func (f *codec) exchange(e *api.Exchange) {
 	f.bool(&e.Internal)
 	f.bool(&e.Delayed)
 	f.text(&e.Alternate)
-	for i := range resize(f, &e.Labels, 2) { // a label takes at least 2 bytes
-		f.text(&e.Labels[i].Name)
-		f.text(&e.Labels[i].Value)
+	f.exchangeLabels(&e.Labels)
+}
+
+func (f *codec) exchangeLabels(labels *[]api.Label) {
+	for i := range resize(f, labels, 2) { // a label takes at least 2 bytes
+		f.text(&(*labels)[i].Name)
+		f.text(&(*labels)[i].Value)
 	}
 }
 

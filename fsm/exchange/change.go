@@ -24,6 +24,14 @@ func (s *Store) Create(name string, e api.Exchange) {
 	s.bytes += LabelBytes(e.Labels)
 }
 
+// Relabel replaces the labels of an exchange that was created. The store keeps them, and they must be ordered by name.
+func (s *Store) Relabel(e *Exchange, labels []api.Label) {
+	next := *e
+	next.Labels = labels
+	s.exchanges.Set(e.Name, &next)
+	s.bytes += LabelBytes(labels) - LabelBytes(e.Labels)
+}
+
 // Bind adds a binding that Find does not find and that would not dangle. Both ends must exist. The
 // store keeps the arguments. The binding has no owner yet.
 func (s *Store) Bind(b api.Binding) *Binding {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"pgregory.net/rapid"
 
@@ -92,7 +93,7 @@ func (m *Model) exchangeCreate(x *command.ExchangeCreate) Outcome {
 		return answer(api.CodeInvalid)
 	}
 	if e, exists := m.exchange(x.Name); exists {
-		if len(wanted.Labels) == 0 {
+		if len(wanted.Labels) == 0 || slices.Contains(e.Labels, wanted.Labels[0]) {
 			wanted.Labels = e.Labels
 		}
 		if reflect.DeepEqual(wanted, e) {
@@ -107,6 +108,26 @@ func (m *Model) exchangeCreate(x *command.ExchangeCreate) Outcome {
 		m.exchanges = map[string]api.Exchange{}
 	}
 	m.exchanges[x.Name] = wanted
+	return answer(api.CodeOK)
+}
+
+// exchangeRelabel sets or removes the label sqs.a.
+func (m *Model) exchangeRelabel(x *command.ExchangeRelabel) Outcome {
+	_, standard := standardExchanges[x.Name]
+	old, exists := m.exchanges[x.Name]
+	next := old
+	next.Labels = slices.DeleteFunc(slices.Clone(old.Labels), func(l api.Label) bool { return l.Name == "sqs.a" })
+	next.Labels = append([]api.Label(nil), slices.Concat(next.Labels, x.Set)...)
+	slices.SortFunc(next.Labels, func(a, b api.Label) int { return strings.Compare(a.Name, b.Name) })
+	switch _, bytes := m.exchangeUse(); {
+	case standard, x.Remove[0] != "sqs.a":
+		return answer(api.CodeInvalid)
+	case !exists:
+		return noExchange
+	case bytes+labelBytes(next)-labelBytes(old) > m.bounds.ExchangeBytes:
+		return answer(api.CodeTooLarge)
+	}
+	m.exchanges[x.Name] = next
 	return answer(api.CodeOK)
 }
 
@@ -252,6 +273,9 @@ func (g *generator) changeExchanges(t *rapid.T) Command {
 			Name: choose(t, "new exchange", "x", "x", "y", "y", "z", "z", "amq.topic", "$x")}}
 	case p < 37:
 		return Command{Command: &command.ExchangeDelete{OpHeader: g.header(t), Name: g.exchangeName(t), IfUnused: percent(t, "careful") < 50}}
+	case p < 45 && g.m.version >= 10:
+		return Command{Command: &command.ExchangeRelabel{OpHeader: g.header(t), Name: g.exchangeName(t),
+			Set: choose(t, "set", nil, []api.Label{{Name: "sqs.a", Value: "2"}}), Remove: []string{choose(t, "remove", "sqs.a", "sqs.a", "amqp.a")}}}
 	case p < 85:
 		return Command{Command: &command.Bind{OpHeader: g.header(t), Binding: g.binding(t, 10)}}
 	}

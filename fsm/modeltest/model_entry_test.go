@@ -244,6 +244,8 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 		return run(&x.OpHeader, 1, func() Outcome { return m.actOnSchedule(x, c.Drafts, got) })
 	case *command.ExchangeCreate:
 		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeCreate(x) })
+	case *command.ExchangeRelabel:
+		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeRelabel(x) })
 	case *command.ExchangeDelete:
 		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeDelete(x) })
 	case *command.Bind:

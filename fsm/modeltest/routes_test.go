@@ -176,7 +176,11 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 			return v, copies
 		case verdict.Code == api.CodeRefused:
 		case !accepted(v.Code):
-			verdict = (api.Verdict{Code: api.CodeRefused, Cause: v.Cause})
+			verdict = api.Verdict{Code: api.CodeRefused, Cause: v.Cause}
+			ofThisCommit := m.attempting && v.FirstIndex == id.Index && v.FirstPosition >= m.position
+			if v.Code == api.CodeConflict && v.Cause == api.CauseNone && m.version >= 10 && !ofThisCommit {
+				verdict.Cause = api.CauseIDReused
+			}
 			if m.attempting {
 				return verdict, copies
 			}

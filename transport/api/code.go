@@ -93,6 +93,8 @@ const (
 	CauseTooLarge Cause = 37 // lease_lost: the client cannot read large messages, so this one was not delivered
 
 	CauseWaiting Cause = 38 // in_use: the queue has dead letters, or messages that are neither ready nor leased
+
+	CauseIDReused Cause = 39 // refused: a queue has stored an earlier message with this deduplication ID and other content
 )
 
 // CodeNames maps each code to its name.
@@ -126,6 +128,7 @@ var CauseNames = map[Cause]string{
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
 	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken", CauseTooLarge: "too_large", CauseWaiting: "waiting",
+	CauseIDReused: "id_reused",
 }
 
 // String returns the name of the code, as in the documentation.

@@ -54,7 +54,10 @@ func ParseExchangeType(name string) (ExchangeType, error) {
 	return 0, fmt.Errorf("the exchange type %.32q is unknown: use direct, fanout, topic, headers or x-consistent-hash", name)
 }
 
-// Exchange has the properties of an exchange. They never change.
+// ChangingLabels begins the names of those labels of an exchange that can change, from machine version 10 on.
+const ChangingLabels = "sqs."
+
+// Exchange has the properties of an exchange. Only a policy's alternate and the ChangingLabels change.
 type Exchange struct {
 	Type       ExchangeType
 	AutoDelete bool    // it is deleted when its last binding is removed

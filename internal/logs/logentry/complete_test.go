@@ -24,7 +24,7 @@ var examples = []command.Command{
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
 	&command.Reply{}, &command.Await{}, &command.AccessSet{}, &command.Certificates{}, &command.PoliciesDone{}, &command.LayoutSet{}, &command.Copy{}, &command.Take{},
 	&command.Route{}, &command.Schedule{}, &command.ScheduleTick{}, &command.ProcessEnded{}, &command.Pace{}, &command.Brake{},
-	&command.ExchangeCreate{}, &command.ExchangeDelete{}, &command.Bind{}, &command.Unbind{},
+	&command.ExchangeCreate{}, &command.ExchangeRelabel{}, &command.ExchangeDelete{}, &command.Bind{}, &command.Unbind{},
 }
 
 // The conversion keeps every field of a command, so that two logs that differ

@@ -153,6 +153,10 @@ func administration(x command.Command) (c logjson.Command) {
 		c.PolicyOwner = x.PolicyOwner
 		c.Exchange, c.Properties = x.Name, new(x.Exchange)
 		c.Properties.Labels = slices.Clone(x.Exchange.Labels)
+	case *command.ExchangeRelabel:
+		c = numbered(&x.OpHeader)
+		c.Exchange = x.Name
+		c.Options = options(api.OptionsChange{Set: api.QueueOptions{Labels: x.Set}, RemoveLabels: slices.Clone(x.Remove)})
 	case *command.ExchangeDelete:
 		c = numbered(&x.OpHeader)
 		c.Exchange, c.IfUnused = x.Name, x.IfUnused

@@ -1,0 +1,71 @@
+// Package snstopic says how SNS's topics and subscriptions are stored. The SQS door writes them, and the broker and
+// the console read them.
+//
+// A topic is a direct exchange with the label Label. A subscription is a binding with the key that Key returns, and
+// its attributes as arguments. A binding cannot change, so a change adds one with the next revision and then removes
+// the others. Of several with one key, the one with the highest revision counts.
+package snstopic
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+const (
+	// Label marks an exchange as a topic.
+	Label = "sqs.topic"
+	// DelayLabel has the DelaySeconds of a queue, which apply to the messages of its subscriptions too.
+	DelayLabel = "sqs.DelaySeconds"
+)
+
+// The arguments of a subscription. Its other attributes have their names of SNS too.
+const (
+	FilterPolicy = "FilterPolicy"
+	FilterScope  = "FilterPolicyScope"
+	Raw          = "RawMessageDelivery"
+	Revision     = "revision"
+)
+
+// Key returns the key of the binding by which a queue subscribes to a topic. It has the form of a UUID.
+func Key(topic, queue string) string {
+	sum := sha256.Sum256([]byte(topic + " " + queue))
+	return UUID([16]byte(sum[:]))
+}
+
+// UUID returns the usual text of 16 bytes.
+func UUID(b [16]byte) string {
+	text := make([]byte, 0, 36)
+	for _, part := range [...][]byte{b[:4], b[4:6], b[6:8], b[8:10]} {
+		text = append(hex.AppendEncode(text, part), '-')
+	}
+	return string(hex.AppendEncode(text, b[10:]))
+}
+
+// IsSubscription reports whether a binding is a subscription. Any user who may bind can choose any key, so only the
+// binding of the right queue decides what its subscription gets.
+func IsSubscription(topic, destination string, toExchange bool, key string) bool {
+	return !toExchange && key == Key(topic, destination)
+}
+
+// Attribute returns an attribute from the arguments of a subscription, or "".
+func Attribute(arguments table.Table, name string) string {
+	value, _ := arguments.Get(name)
+	text, _ := value.Text()
+	return text
+}
+
+// RevisionOf returns the revision in the arguments of a subscription, or 0.
+func RevisionOf(arguments table.Table) int64 {
+	value, _ := arguments.Get(Revision)
+	n, _ := value.Int()
+	return n
+}
+
+// Compare orders the arguments of bindings with the same key. The greatest count.
+func Compare(a, b table.Table) int {
+	return cmp.Or(cmp.Compare(RevisionOf(a), RevisionOf(b)), bytes.Compare(a, b))
+}
