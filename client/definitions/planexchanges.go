@@ -6,8 +6,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -90,6 +92,7 @@ func planExchanges(p *plan) {
 			// The labels that AMQP or SQS have put on the exchange are no difference if the file omits them.
 			e.Labels = p.withDoorLabels(e.Labels, old.Labels)
 			if p.isComparable(s, have.standing) {
+				e.Labels = p.withTopicLabels(s, e.Labels, old.Labels)
 				p.refuseFixed(s, compare(exchangeFields, &old, &e))
 				p.noteStopped(s, have.stopped) // warns if it does not work, usually because its owner lacks a right
 			}
@@ -117,6 +120,20 @@ func planExchanges(p *plan) {
 		t.then("", func(ctx context.Context) error { return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange)) })
 	}
 	checkOldReferences(p)
+}
+
+// withTopicLabels returns the wanted labels of an exchange. If it is a topic of SNS, its programs change attributes and
+// tags at any time, so the cluster's stay.
+func (p *plan) withTopicLabels(s subject, want, have map[string]string) map[string]string {
+	if have[snstopic.Label] == "" {
+		return want
+	}
+	all := maps.Clone(want)
+	maps.DeleteFunc(all, func(name, _ string) bool { return strings.HasPrefix(name, api.ChangingLabels) })
+	if all = p.withDoorLabels(all, have); !maps.Equal(all, want) {
+		p.note(s, "labels", "the SNS topic has other attributes or tags, which stay: change them through SNS")
+	}
+	return all
 }
 
 // hashVersion is the first machine version with consistent-hash exchanges.
