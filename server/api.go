@@ -35,7 +35,7 @@ func doors(a httpAccess, node management.Node, web *console.Console, b *budget.B
 	if web != nil && apiHasConsole(a.conf) {
 		all, rabbit.Console = append(all, consoleDoor{web}), console.Path
 	}
-	return append(all, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks}))
+	return append(all, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks, Account: a.conf.AWSAccount}))
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.

@@ -12,7 +12,7 @@ import (
 
 // FerryMQ has no accounts and no regions. Of a URL or an ARN that a caller sends, only the name counts.
 const (
-	account        = "123456789012"
+	defaultAccount = "123456789012"
 	defaultRegion  = "us-east-1"
 	maxRegionBytes = 32
 	maxARNBytes    = 400
@@ -70,7 +70,7 @@ func possibleName(name string) error {
 	return nil
 }
 
-func (c *call) queueURL(name string) string { return c.request.BaseURL + "/" + account + "/" + name }
+func (c *call) queueURL(name string) string { return c.request.BaseURL + "/" + c.Account + "/" + name }
 
 // regionOf returns the region for the ARNs of an answer. It is that of the request's signature, so that
 // a program finds the region that it has configured.
@@ -81,7 +81,7 @@ func regionOf(signed string) string {
 	return signed
 }
 
-func arnOf(region, name string) string { return "arn:aws:sqs:" + region + ":" + account + ":" + name }
+func arnOf(realm, name string) string { return "arn:aws:sqs:" + realm + ":" + name }
 
 // nameInARN returns the last part of arn:PARTITION:sqs:REGION:ACCOUNT:NAME.
 func nameInARN(arn string) (name string, ok bool) {
@@ -100,5 +100,5 @@ type callerIdentity struct {
 // getCallerIdentity is an action of STS. Terraform calls it to learn the account for its ARNs.
 func getCallerIdentity(c *call, _ *struct{}) (any, error) {
 	user := cmp.Or(c.conn.User(), access.AnonymousUser)
-	return &callerIdentity{account, "arn:aws:iam::" + account + ":user/" + user, user}, nil
+	return &callerIdentity{c.Account, "arn:aws:iam::" + c.Account + ":user/" + user, user}, nil
 }

@@ -50,7 +50,7 @@ type queueAttribute struct {
 	// values is set if a label stores the attribute. It returns a valid value in its shortest form.
 	values func(string) (string, error)
 	// get returns "" if the queue does not have the attribute.
-	get func(q *queue, region string) string
+	get func(q *queue, realm string) string
 	// set is nil if callers cannot set the attribute.
 	set func(q *queue, value string) error
 	// setting is the flag of the row of package settings that set changes, or "".
@@ -58,7 +58,7 @@ type queueAttribute struct {
 }
 
 var queueAttributes = []queueAttribute{
-	{name: "QueueArn", get: func(q *queue, region string) string { return arnOf(region, q.Name) }},
+	{name: "QueueArn", get: func(q *queue, realm string) string { return arnOf(realm, q.Name) }},
 	count("ApproximateNumberOfMessages", func(q *queue) uint64 { return q.Ready }),
 	count("ApproximateNumberOfMessagesNotVisible", func(q *queue) uint64 { return q.Leased }),
 	count("ApproximateNumberOfMessagesDelayed", func(q *queue) uint64 { return q.Scheduled + q.Retrying }),
@@ -96,13 +96,13 @@ func attributeNamed(name string) (*queueAttribute, error) {
 }
 
 // attributes returns those with these names that the queue has. The name All stands for all.
-func (q *queue) attributes(names []string, region string) (list []pair) {
+func (q *queue) attributes(names []string, realm string) (list []pair) {
 	all := slices.Contains(names, allAttributes)
 	for _, a := range queueAttributes {
 		if (!all && !slices.Contains(names, a.name)) || (a.fifo && !q.fifo()) {
 			continue
 		}
-		if value := a.get(q, region); value != "" {
+		if value := a.get(q, realm); value != "" {
 			list = append(list, pair{a.name, value})
 		}
 	}

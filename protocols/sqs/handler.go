@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -63,16 +64,22 @@ const receivePause = 100 * time.Millisecond
 type Options struct {
 	// EncryptedDisks is the operator's statement that allows SqsManagedSseEnabled.
 	EncryptedDisks bool
+	// Account is in the URLs and ARNs of answers. "" means 123456789012.
+	Account string
 }
 
-// Handler answers SQS requests. It is safe for concurrent use.
+// Handler answers the requests of SQS and SNS. It is safe for concurrent use.
 type Handler struct {
-	o     Options
-	cache queueCache
+	o      Options
+	cache  queueCache
+	parsed deliveryCache
 }
 
 // New returns the door of one node.
-func New(o Options) *Handler { return &Handler{o: o} }
+func New(o Options) *Handler {
+	o.Account = cmp.Or(o.Account, defaultAccount)
+	return &Handler{o: o}
+}
 
 // Name returns the name of the door in the audit log and in metrics.
 func (*Handler) Name() string { return "sqs" }
@@ -88,10 +95,13 @@ func (*Handler) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 
 // Serve carries out a request and answers it.
 func (h *Handler) Serve(w http.ResponseWriter, r *door.Request) {
-	c := &call{Options: h.o, request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &h.cache}
+	c := &call{Options: h.o, request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &h.cache, parsed: &h.parsed}
 	result, err := c.run()
 	switch {
 	case c.answered:
+	case err != nil && c.form.IsSNS():
+		door.SetRetryAfter(w, door.ProblemOf(err).RetryAfter)
+		c.form.Refuse(w, snsErrorOf(err))
 	case err != nil && (c.action == "" || c.action == "ReceiveMessage") && errorOf(err).Code == wire.RequestThrottled:
 		// A Celery worker exits if a receive gets the status 429. After 503 it asks again at once.
 		time.Sleep(receivePause)
@@ -112,10 +122,11 @@ type call struct {
 	w       http.ResponseWriter
 	form    wire.Form
 	cache   *queueCache
+	parsed  *deliveryCache
 
 	action    string
 	pathQueue string // the queue in the path of the request, or ""
-	region    string // for ARNs
+	realm     string // REGION:ACCOUNT, for ARNs
 	conn      *client.Conn
 	answered  bool
 }
@@ -130,6 +141,7 @@ func (c *call) run() (result any, err error) {
 	if err != nil {
 		return nil, err
 	}
+	c.form = c.form.Of(body)
 	if err := c.login(body); err != nil {
 		return nil, err
 	}
@@ -137,6 +149,9 @@ func (c *call) run() (result any, err error) {
 		c.action, body = "ListQueues", []byte(r.URL.RawQuery)
 	} else if c.action, err = c.form.Action(c.request.HTTP.Header, body); err != nil {
 		return nil, err
+	}
+	if c.form.IsSNS() {
+		return c.runSNS(body)
 	}
 	run := actions[c.action]
 	if run == nil {
@@ -153,7 +168,7 @@ func (c *call) login(body []byte) error {
 	if err != nil {
 		return signatureError(err)
 	}
-	c.region = regionOf(signature.Region)
+	c.realm = regionOf(signature.Region) + ":" + c.Account
 	var fault error
 	c.conn, err = c.request.LoginWithKey(signature.KeyID, func(secret string) bool {
 		if fault = signature.Check(time.Now()); fault == nil && !signature.Matches(secret, body) {

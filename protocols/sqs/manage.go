@@ -91,7 +91,7 @@ func (c *call) compare(wanted *queue, in *createInput) error {
 	existing.stored[attrRedrive] = wanted.stored[attrRedrive] // of an ARN, only the name counts
 	for _, p := range in.Attributes {
 		names := []string{p.Name}
-		if !slices.Equal(existing.attributes(names, c.region), wanted.attributes(names, c.region)) {
+		if !slices.Equal(existing.attributes(names, c.realm), wanted.attributes(names, c.realm)) {
 			return wire.QueueNameExists.Errorf("the queue %q exists with another %s", wanted.Name, p.Name)
 		}
 	}
@@ -172,7 +172,7 @@ func getQueueAttributes(c *call, in *getAttributesInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &attributeList{q.attributes(in.AttributeNames, c.region)}, nil
+	return &attributeList{q.attributes(in.AttributeNames, c.realm)}, nil
 }
 
 type setAttributesInput struct {

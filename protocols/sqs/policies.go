@@ -40,11 +40,11 @@ type redrivePolicy struct {
 	Count  json.Number `json:"maxReceiveCount,omitempty"` // a caller may put it in quotes
 }
 
-func redrivePolicyOf(q *queue, region string) string {
+func redrivePolicyOf(q *queue, realm string) string {
 	if q.DeadLetterTarget == "" {
 		return ""
 	}
-	p := redrivePolicy{Target: cmp.Or(q.stored[attrRedrive], arnOf(region, "")) + q.DeadLetterTarget}
+	p := redrivePolicy{Target: cmp.Or(q.stored[attrRedrive], arnOf(realm, "")) + q.DeadLetterTarget}
 	if limit := q.Settings.FailureLimit; limit != client.FailureLimitUnlimited {
 		p.Count = json.Number(strconv.Itoa(limit))
 	}

@@ -68,7 +68,7 @@ func receiveMessage(c *call, in *receiveInput) (any, error) {
 				c.request.KeepLarge(len(r.Body)) // its copy in base64
 			}
 			if origin := origins[taken[i].ID]; origin != "" {
-				r.Attributes = append(r.Attributes, pair{originAttribute, arnOf(c.region, origin)})
+				r.Attributes = append(r.Attributes, pair{originAttribute, arnOf(c.realm, origin)})
 			}
 			result.Messages = append(result.Messages, r)
 		}
@@ -118,7 +118,7 @@ type systemAttribute struct {
 }
 
 var systemAttributes = []systemAttribute{
-	{"SenderId", func(*client.Taken) string { return account }},
+	{"SenderId", func(*client.Taken) string { return defaultAccount }},
 	{"SentTimestamp", func(m *client.Taken) string { return unixMillis(m.EnqueuedAt) }},
 	{"ApproximateReceiveCount", func(m *client.Taken) string { return strconv.Itoa(m.Attempt) }},
 	{"ApproximateFirstReceiveTimestamp", func(m *client.Taken) string {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/sqsqueue"
-	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
@@ -223,16 +222,22 @@ func (o *outgoing) requireIDs(q *queue) error {
 	return nil
 }
 
-func (o *outgoing) checkIDs(q *queue) error {
-	for _, id := range [...]pair{{"MessageGroupId", o.GroupID}, {"MessageDeduplicationId", o.DedupID}} {
+func checkIDForms(group, dedup string) error {
+	for _, id := range [...]pair{{"MessageGroupId", group}, {"MessageDeduplicationId", dedup}} {
 		if len(id.Value) > maxIDBytes || strings.ContainsFunc(id.Value, func(r rune) bool { return r <= ' ' || r > '~' }) {
 			return wire.InvalidParameterValue.Errorf("%s has at most %d letters, digits and punctuation marks of ASCII", id.Name, maxIDBytes)
 		}
 	}
+	return nil
+}
+
+func (o *outgoing) checkIDs(q *queue) error {
+	if err := checkIDForms(o.GroupID, o.DedupID); err != nil {
+		return err
+	}
 	if q.Settings.Dedup == 0 && !q.Rules.Unique && (q.fifo() || o.DedupID != "") {
-		update := remedy.Ferry("queue update", q.Name).Flag("--dedup-window", "5m").Flag("--dedup-capacity", "1000000")
 		return wire.InvalidParameterValue.Errorf("MessageDeduplicationId and FIFO queues need a deduplication window or unique jobs, "+
-			"and this queue has none: %s", update)
+			"and this queue has none: %s", addWindow(q.Name))
 	}
 	return nil
 }

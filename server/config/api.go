@@ -16,6 +16,9 @@ func (c *Config) validateAPI(m *mistakes) {
 			m.add("api", "needs a port of its own: %s is that of --http or --listen", c.API)
 		}
 	}
+	if a := c.AWSAccount; a != "" && (len(a) != 12 || strings.Trim(a, "0123456789") != "") {
+		m.add("aws-account", "want 12 digits, such as 000000000000")
+	}
 	if c.APIURL == "" {
 		return
 	}

@@ -56,6 +56,8 @@ type Config struct {
 	SQSKeyFile string
 	// EncryptedDisks is the operator's statement that Data is on an encrypted disk.
 	EncryptedDisks bool
+	// AWSAccount is in the URLs and ARNs of SQS and SNS. "" means the door's default.
+	AWSAccount string
 
 	Secure      string // directory from which Load takes the name, the certificates and the cluster key
 	TLSCert     string // "": no TLS

@@ -47,6 +47,7 @@ func options(c *Config) []*option {
 			text("listen", &c.Listen, "address for clients, nodes and Raft"),
 			text("amqp", &c.AMQP, "address for AMQP 0-9-1, the protocol of RabbitMQ, such as 127.0.0.1:5672, or off"),
 			text("api", &c.API, "address for the HTTP API and for Amazon SQS, such as 127.0.0.1:7703, or off"),
+			text("aws-account", &c.AWSAccount, "the 12 digits of the account in the URLs and ARNs of SQS and SNS (default: 123456789012)"),
 			text("api-url", &c.APIURL, "URL under which programs reach --api, for the URLs of SQS queues (default: the scheme and host of each request)"),
 			text("http", &c.HTTP, "address for the web console, /metrics, /livez and /readyz, or off"),
 			text("secure", &c.Secure, "this node's directory from ferry secure init: sets its name, certificates and cluster key; clients of a new cluster need credentials"),

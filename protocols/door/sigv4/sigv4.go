@@ -1,4 +1,4 @@
-// Package sigv4 checks AWS Signature Version 4 in the Authorization header of an SQS request. It knows
+// Package sigv4 checks AWS Signature Version 4 in the Authorization header of an SQS or SNS request. It knows
 // no users and no secrets.
 //
 // Parse reads the header, which names the key. Check refuses a signature that covers too little or
@@ -26,6 +26,7 @@ const (
 
 	algorithm  = "AWS4-HMAC-SHA256"
 	service    = "sqs"
+	serviceSNS = "sns"
 	serviceSTS = "sts" // for GetCallerIdentity
 	terminator = "aws4_request"
 	dateLayout = "20060102T150405Z"
@@ -91,8 +92,8 @@ func (s Signature) Check(now time.Time) error {
 	switch {
 	case err != nil:
 		return incomplete("the request needs the header X-Amz-Date, like %s", dateLayout)
-	case s.scope[0] != date.Format("20060102") || (s.scope[2] != service && s.scope[2] != serviceSTS) || s.scope[3] != terminator:
-		return incomplete("Credential must end with the day of the request, a region, %s and %s", service, terminator)
+	case s.scope[0] != date.Format("20060102") || !slices.Contains([]string{service, serviceSNS, serviceSTS}, s.scope[2]) || s.scope[3] != terminator:
+		return incomplete("Credential must end with the day of the request, a region, %s or %s, and %s", service, serviceSNS, terminator)
 	case len(s.headers) > maxSignedHeaders || !ascending(s.headers):
 		return incomplete("SignedHeaders must have at most %d different names in lower case and in order", maxSignedHeaders)
 	case !slices.Contains(s.headers, "host"):

@@ -1,5 +1,6 @@
 // Package wire reads the requests and writes the answers of the two forms of the SQS protocol. New
-// SDKs send and receive JSON. Older ones send the Query form, which is URL-encoded, and receive XML.
+// SDKs send and receive JSON. Older ones send the Query form, which is URL-encoded, and receive XML. SNS has only a
+// variant of the Query form.
 //
 // The package knows no action. The parameters and the result of an action are structs, and one struct
 // serves both forms. Its fields are strings, Text, Binary, numbers, booleans, structs, pointers to

@@ -14,7 +14,7 @@ type Code struct {
 
 // SenderFault reports whether the same request would fail again.
 func (c Code) SenderFault() bool {
-	return c.Status < http.StatusInternalServerError && c != RequestThrottled
+	return c.Status < http.StatusInternalServerError && c.Status != http.StatusTooManyRequests
 }
 
 func code(name string, status int) Code { return Code{name, name, status} }
@@ -66,7 +66,21 @@ var (
 	ServiceUnavailable = code("ServiceUnavailable", http.StatusServiceUnavailable)
 )
 
-// Error is a refusal in the terms of SQS.
+// The codes that only SNS has.
+var (
+	InvalidParameter      = code("InvalidParameter", http.StatusBadRequest)
+	ParameterValueInvalid = code("ParameterValueInvalid", http.StatusBadRequest)
+	TagLimitExceeded      = code("TagLimitExceeded", http.StatusBadRequest)
+	AuthorizationError    = code("AuthorizationError", http.StatusForbidden)
+	NotFound              = code("NotFound", http.StatusNotFound)
+	TaggedNotFound        = code("ResourceNotFound", http.StatusNotFound)
+	InternalError         = code("InternalError", http.StatusInternalServerError)
+
+	// Throttling is in place of SNS's Throttled, which boto3 does not repeat.
+	Throttling = code("Throttling", http.StatusTooManyRequests)
+)
+
+// Error is a refusal in the terms of SQS or SNS.
 type Error struct {
 	Code    Code
 	Message string

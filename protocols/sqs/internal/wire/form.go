@@ -31,6 +31,17 @@ func FormOf(h http.Header) Form {
 	return Form{queryForm{}}
 }
 
+// Of returns the form of a request with this body. SNS has only the Query form, and is known by its Version.
+func (f Form) Of(body []byte) Form {
+	if f.form == (queryForm{}) && namesSNS(body) {
+		return Form{queryForm{sns: true}}
+	}
+	return f
+}
+
+// IsSNS reports whether the request is one of SNS.
+func (f Form) IsSNS() bool { return f.form == queryForm{sns: true} }
+
 // Action returns the name of the action that a request asks for.
 func (f Form) Action(h http.Header, body []byte) (string, error) { return f.form.action(h, body) }
 

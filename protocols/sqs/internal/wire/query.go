@@ -12,14 +12,46 @@ import (
 )
 
 const (
-	apiVersion = "2012-11-05"
+	sqsVersion = "2012-11-05"
+	snsVersion = "2010-03-31"
 	stsVersion = "2011-06-15" // for GetCallerIdentity
 	xmlHead    = `<?xml version="1.0" encoding="UTF-8"?>`
-	xmlSpace   = ` xmlns="http://queue.amazonaws.com/doc/` + apiVersion + `/"`
 )
 
-// queryForm has parameters like Entry.1.MessageAttribute.2.Value.DataType=String, in any order.
-type queryForm struct{}
+// queryForm has parameters like Entry.1.MessageAttribute.2.Value.DataType=String, in any order. SNS puts a word
+// before each number, and an element around each element of a slice: Tags.member.1.Key, or Attributes.entry.1.key.
+type queryForm struct{ sns bool }
+
+func (f queryForm) version() string {
+	if f.sns {
+		return snsVersion
+	}
+	return sqsVersion
+}
+
+func (f queryForm) xmlSpace() string {
+	if f.sns {
+		return ` xmlns="http://sns.amazonaws.com/doc/` + snsVersion + `/"`
+	}
+	return ` xmlns="http://queue.amazonaws.com/doc/` + sqsVersion + `/"`
+}
+
+// wrapper returns SNS's name for an element of a slice.
+func (s *shape) wrapper() string {
+	if s.kind == kindMap {
+		return "entry"
+	}
+	return "member"
+}
+
+func namesSNS(body []byte) bool {
+	for name, value := range parameters(body) {
+		if string(name) == "Version" {
+			return string(value) == snsVersion
+		}
+	}
+	return false
+}
 
 func (queryForm) contentType() string { return "text/xml" }
 
@@ -53,7 +85,7 @@ func parameters(body []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-func (queryForm) decode(body []byte, into any) error {
+func (f queryForm) decode(body []byte, into any) error {
 	v, s := shapeOf(into)
 	for rawName, rawValue := range parameters(body) {
 		name, nameOK := unescapeQuery(rawName)
@@ -63,11 +95,11 @@ func (queryForm) decode(body []byte, into any) error {
 			return MalformedQueryString.Errorf("the parameter %q has a %% without two hexadecimal digits", start(rawName))
 		case string(rawName) == "Action":
 		case string(name) == "Version":
-			if string(value) != apiVersion && string(value) != stsVersion {
-				return InvalidParameterValue.Errorf("Version must be %s, not %q", apiVersion, start(value))
+			if string(value) != f.version() && string(value) != stsVersion {
+				return InvalidParameterValue.Errorf("Version must be %s, or %s for SNS, not %q", sqsVersion, snsVersion, start(value))
 			}
 		default:
-			if err := (parameter{name, value}).store(s, v, name); err != nil {
+			if err := (parameter{name, value, f.sns}).store(s, v, name); err != nil {
 				return err
 			}
 		}
@@ -97,7 +129,10 @@ func unescapeQuery(text []byte) (_ []byte, ok bool) {
 	return out, true
 }
 
-type parameter struct{ name, value []byte }
+type parameter struct {
+	name, value []byte
+	wrapped     bool
+}
 
 // store puts the value into v. path is the part of the name that leads from v to its place.
 func (p parameter) store(s *shape, v reflect.Value, path []byte) error {
@@ -122,6 +157,11 @@ func (p parameter) storeElement(s *shape, v reflect.Value, path []byte) error {
 	if len(path) == 0 && len(p.value) == 0 { // an empty list
 		return nil
 	}
+	if p.wrapped {
+		if word, rest, _ := bytes.Cut(path, []byte{'.'}); string(word) == s.wrapper() {
+			path = rest
+		}
+	}
 	number := uint64(1) // the only element needs no number
 	if word, rest, _ := bytes.Cut(path, []byte{'.'}); len(word) > 0 && word[0] >= '0' && word[0] <= '9' {
 		if number, _ = strconv.ParseUint(string(word), 10, 64); number == 0 {
@@ -139,50 +179,53 @@ func (p parameter) storeElement(s *shape, v reflect.Value, path []byte) error {
 // A parser would turn a plain carriage return into a line feed.
 var xmlEscapes = &escapes{'<': "&lt;", '>': "&gt;", '&': "&amp;", '\r': "&#xD;"}
 
-func (queryForm) answer(o *output, action, requestID string, result any) {
-	o.put(xmlHead, "<", action, "Response", xmlSpace, ">")
+func (f queryForm) answer(o *output, action, requestID string, result any) {
+	o.put(xmlHead, "<", action, "Response", f.xmlSpace(), ">")
 	if result != nil {
 		v, s := shapeOf(result)
-		writeXML(o, action+"Result", s, v)
+		f.write(o, action+"Result", s, v)
 	}
 	o.put("<ResponseMetadata><RequestId>", requestID, "</RequestId></ResponseMetadata></", action, "Response>")
 }
 
-func (queryForm) refuse(o *output, requestID string, e *Error) {
-	o.put(xmlHead, "<ErrorResponse", xmlSpace, ">")
+func (f queryForm) refuse(o *output, requestID string, e *Error) {
+	o.put(xmlHead, "<ErrorResponse", f.xmlSpace(), ">")
 	v, s := shapeOf(&struct{ Type, Code, Message string }{fault(e.Code), e.Code.Query, e.Message})
-	writeXML(o, "Error", s, v)
+	f.write(o, "Error", s, v)
 	o.put("<RequestId>", requestID, "</RequestId></ErrorResponse>")
 }
 
-func writeXML(o *output, name string, s *shape, v reflect.Value) {
-	if s.isSlice() {
-		writeXMLElements(o, s, v)
+func (f queryForm) write(o *output, name string, s *shape, v reflect.Value) {
+	if s.isSlice() && !f.sns {
+		f.writeElements(o, name, s, v)
 		return
 	}
 	o.put("<", name, ">")
-	if s.kind != kindStruct {
+	switch {
+	case s.isSlice():
+		f.writeElements(o, s.wrapper(), s, v)
+	case s.kind != kindStruct:
 		o.single(s, v, xmlEscapes)
 	}
-	for _, f := range s.fields {
-		if field := v.FieldByIndex(f.index); !f.omitted(field) {
-			writeXML(o, f.query, f, field)
+	for _, each := range s.fields {
+		if field := v.FieldByIndex(each.index); !each.omitted(field) {
+			f.write(o, each.query, each, field)
 		}
 	}
 	o.put("</", name, ">")
 }
 
-// writeXMLElements writes the elements of a slice side by side. Those of a map have their value also if it is empty.
-func writeXMLElements(o *output, s *shape, v reflect.Value) {
+// writeElements writes the elements of a slice side by side. Those of a map have their value also if it is empty.
+func (f queryForm) writeElements(o *output, name string, s *shape, v reflect.Value) {
 	for i := range v.Len() {
 		if s.kind == kindList {
-			writeXML(o, s.query, s.element, v.Index(i))
+			f.write(o, name, s.element, v.Index(i))
 			continue
 		}
-		o.put("<", s.query, ">")
-		for j, f := range s.element.fields {
-			writeXML(o, f.query, f, v.Index(i).Field(j))
+		o.put("<", name, ">")
+		for j, each := range s.element.fields {
+			f.write(o, each.query, each, v.Index(i).Field(j))
 		}
-		o.put("</", s.query, ">")
+		o.put("</", name, ">")
 	}
 }

@@ -170,7 +170,7 @@ func TestAnswersHaveTheLayoutOfTheirForm(t *testing.T) {
 
 	w = httptest.NewRecorder()
 	require.NoError(t, inQuery.Answer(w, "Try", &fullSample))
-	assert.Equal(t, xmlHead+"<TryResponse"+xmlSpace+"><TryResult><Url>a b&amp;ä</Url><Count>0</Count><Name>x</Name><Name>y</Name>"+
+	assert.Equal(t, xmlHead+"<TryResponse"+queryForm{}.xmlSpace()+"><TryResult><Url>a b&amp;ä</Url><Count>0</Count><Name>x</Name><Name>y</Name>"+
 		"<Tag><Key>k</Key><Value></Value></Tag><Entry><Id>1</Id><Body>&lt;\"\\&#xD;\n🚢</Body>"+
 		"<Attribute><Name>a</Name><Value><Raw>AP8=</Raw></Value></Attribute></Entry><Entry><Id>2</Id><Body></Body></Entry></TryResult>"+
 		"<ResponseMetadata><RequestId>"+w.Header().Get("X-Amzn-RequestId")+"</RequestId></ResponseMetadata></TryResponse>", w.Body.String())
