@@ -80,7 +80,7 @@ func (s *view) ownBacklog(q *queue) Backlog {
 		b.Delayed, b.Dead = Size{waiting * bytes, waiting * each}, Size{parked * bytes, parked * each}
 	}
 	saved := s.usable(q.memoryCounted.saved)
-	b.Memory += uint64(q.takes.Len())*takeBytes + q.groupDeathsAhead() - saved.messages - saved.histories - saved.ahead
+	b.Memory += takeMemory(q.takes.Len(), len(q.attemptIDs)) + q.groupDeathsAhead() - saved.messages - saved.histories - saved.ahead
 	parked := q.parked.Packed()
 	saved = s.usable(savingsOf(parked, parked[countDeaths]*deathBytes))
 	b.Dead.Memory = min(b.Memory, b.Dead.Memory-min(b.Dead.Memory, saved.messages+saved.histories))

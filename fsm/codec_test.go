@@ -63,7 +63,7 @@ func everyCommand() []command.Command {
 		&command.Brake{Window: 10, AckedMillis: 60_000, EveryMillis: 100, Widened: []uint64{3, 7}},
 		&command.Certificates{User: "u", Allowed: true},
 		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},
-		&command.Take{OpHeader: h, Consumer: 1 << 31, Queue: "q", MaxMessages: 9, MaxBytes: 10, LeaseMillis: 11, QueueLease: true, Door: "http"},
+		&command.Take{OpHeader: h, Consumer: 1 << 31, Queue: "q", MaxMessages: 9, MaxBytes: 10, LeaseMillis: 11, QueueLease: true, Door: "http", AttemptID: "try-1"},
 		&command.Route{OpHeader: h, Stop: api.StopBusy, Count: 2, Records: testRecords(2, 9)},
 		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true, RemoveRules: 300,
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{

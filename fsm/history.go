@@ -151,7 +151,7 @@ func (h *historySums) changeDetails(was, now int64) {
 }
 
 func (s *view) HistoryMemory() uint64 {
-	return uint64(s.histories.memory) + uint64(s.takes)*takeBytes - s.usable(s.saved).histories + s.usable(s.saved).tried
+	return uint64(s.histories.memory) + takeMemory(s.takes, s.attemptIDs) - s.usable(s.saved).histories + s.usable(s.saved).tried
 }
 
 // countHistory must be called when a message enters or leaves q, or its history changes there.

@@ -208,10 +208,10 @@ func (l *scriptLine) operation() command.Command {
 	case "setcredit": // setcredit s1 1 [credit=N] [bytes=N]
 		return &command.SetCredit{OpHeader: h, Consumer: uint32(l.parse(l.word(2))),
 			CreditMessages: uint32(l.num("credit", 0)), CreditBytes: uint32(l.num("bytes", 0))}
-	case "take": // take s1 q [max=N] [bytes=N] [lease=N]
+	case "take": // take s1 q [max=N] [bytes=N] [lease=N] [attempt=ID]
 		_, ownLease := l.get("lease")
 		return &command.Take{OpHeader: h, Consumer: 100, Queue: l.word(2), MaxMessages: uint32(l.num("max", 0)),
-			MaxBytes: uint32(l.num("bytes", 0)), LeaseMillis: uint32(l.num("lease", 0)), QueueLease: !ownLease, Door: l.text("door")}
+			MaxBytes: uint32(l.num("bytes", 0)), LeaseMillis: uint32(l.num("lease", 0)), QueueLease: !ownLease, Door: l.text("door"), AttemptID: l.text("attempt")}
 	case "cron":
 		return l.schedule(h)
 	case "cancel":

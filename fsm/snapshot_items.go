@@ -512,6 +512,12 @@ func (f *frameWriter) consumer(c *consumer) bool {
 		if f.version.TiesSessions() {
 			b = wire.AppendUint(b, c.tiedTo)
 		}
+		if f.version.RepeatsTakes() {
+			b = wire.AppendBool(wire.AppendBool(b, c.wasRepeated), c.attempt != nil)
+			if a := c.attempt; a != nil {
+				b = wire.AppendInt(wire.AppendString(b, a.id), a.until)
+			}
+		}
 	}
 	f.b = b
 	return true
@@ -543,6 +549,12 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}
 		if s.version.TiesSessions() {
 			y.tiedTo = c.Uint()
+		}
+		if s.version.RepeatsTakes() {
+			y.wasRepeated = c.Bool()
+			if c.Bool() {
+				y.attempt = &takeAttempt{c.StringMax(api.MaxAttemptIDBytes), readDeadline(c)}
+			}
 		}
 	}
 	if last, _, ok := s.consumers.Max(); ok && last >= y.serial {

@@ -199,3 +199,23 @@ func TestMessageThatFailsWithoutEndGoesToTheBackOfAQuorumQueue(t *testing.T) {
 		require.Equal(t, x.next, d.takeFrom("q", 1, api.ActionAck)[0].Place, "%+v", x)
 	}
 }
+
+// A node that learns of version 10 between two sends of an operation adds the attempt ID only to the second.
+func TestTakeThatIsSentAgainMayGainItsAttemptID(t *testing.T) {
+	d := newTakeDriver(t)
+	d.ok(&command.SetVersion{Version: command.VersionRepeatedTakes})
+	x := &command.Take{OpHeader: d.as(access.AdminUser), Queue: "q", QueueLease: true, Door: "sqs"}
+	token := d.ok(x).Effects[0].Token
+	x.AttemptID = "x"
+	require.Equal(t, token, d.ok(x).Effects[0].Token)
+}
+
+func TestAttemptIDCountsAsMemoryUntilItsTakeChanges(t *testing.T) {
+	d := newTakeDriver(t)
+	d.ok(&command.SetVersion{Version: command.VersionRepeatedTakes})
+	e := d.ok(&command.Take{OpHeader: d.as(access.AdminUser), Queue: "q", QueueLease: true, AttemptID: "x"}).Effects[0]
+	before := d.s.HistoryMemory()
+	extend := api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Action: api.ActionExtend}
+	d.ok(&command.Settle{OpHeader: d.as(access.AdminUser), Items: []api.SettleItem{extend}})
+	require.EqualValues(t, attemptIDBytes, before-d.s.HistoryMemory())
+}

@@ -148,7 +148,7 @@ func (s *view) unfinishedOf(q *queue, forwarded uint64) Unfinished {
 	}
 	u.Renewable = q.pace == nil || q.pace.until-s.clock.LeaseMillis <= lastsFor(q.pace.every)-int64(max(brakeLookMillis, q.pace.every/2))
 	size := s.ownBacklog(q)
-	u.Tried = q.triedCount()*messageBytes + uint64(q.takes.Len())*takeBytes
+	u.Tried = q.triedCount()*messageBytes + takeMemory(q.takes.Len(), len(q.attemptIDs))
 	switch {
 	case q.source != 0 && !s.version.PacksPages(): // unpacked letters hardly grow, and are not paced
 		return Unfinished{Letters: size.Memory}

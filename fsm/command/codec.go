@@ -475,6 +475,11 @@ func Contents(content []byte) uint32 {
 		}
 		from = 1 + c.Offset()
 	}
+	// A node leaves out the AttemptID of a take until it knows of version 10, so only a repeat may have it.
+	if Kind(content[0]) == KindTake {
+		c.SkipN(9) // ordered, predecessor, and the fields up to Door
+		content = content[:1+c.Offset()]
+	}
 	if k := Kind(content[0]); k == KindQueueCreate || k == KindSubscribe {
 		c.SkipN(2) // ordered, predecessor
 		if to := 1 + c.Offset(); c.Nil() {

@@ -84,7 +84,14 @@ type Take struct {
 	LeaseMillis uint32
 	QueueLease  bool   // the setting of the queue holds in place of LeaseMillis
 	Door        string // the protocol through which it came; only shown to operators
+	AttemptID   string // by which its user can repeat it in any session; since version 10
 }
+
+// VersionRepeatedTakes is the first version with Take.AttemptID.
+const VersionRepeatedTakes Version = 10
+
+// RepeatsTakes reports whether a take can be repeated by its attempt ID.
+func (v Version) RepeatsTakes() bool { return v >= VersionRepeatedTakes }
 
 func (*Take) Kind() Kind { return KindTake }
 func (x *Take) fields(f *codec) {
@@ -96,6 +103,9 @@ func (x *Take) fields(f *codec) {
 	f.uint32(&x.LeaseMillis)
 	f.bool(&x.QueueLease)
 	f.text(&x.Door)
+	if x.AttemptID != "" || (f.reads && f.in.Left() > 0) {
+		f.text(&x.AttemptID)
+	}
 }
 
 // Cancel ends a consumer.

@@ -1,6 +1,8 @@
 package modeltest
 
 import (
+	"slices"
+
 	"pgregory.net/rapid"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -23,6 +25,14 @@ func (g *generator) take(t *rapid.T) Command {
 		OpHeader: g.header(t), Consumer: 100, Queue: choose(t, "filled", filled...), Door: choose(t, "door", "", "sqs"),
 		MaxMessages: uint32(choose(t, "messages", 0, 1, 2, 3, 10)), MaxBytes: uint32(choose(t, "bytes", 0, 0, 0, 20, 60)),
 		LeaseMillis: uint32(choose(t, "lease", 0, 1, 300, 3000, 20_000)), QueueLease: percent(t, "lease of the queue") < 10,
+	}
+	if g.newest.RepeatsTakes() {
+		x.AttemptID = choose(t, "attempt ID", "", "a", "a", "b")
+		takes := slices.DeleteFunc(g.m.takeList(), func(c *consumer) bool { return c.attemptID == "" })
+		if len(takes) > 0 && percent(t, "repeat") < 70 {
+			c := choose(t, "repeated", takes...)
+			x.Queue, x.AttemptID, x.Consumer = c.queue.name, c.attemptID, 101
+		}
 	}
 	switch percent(t, "fault") {
 	case 0:

@@ -71,6 +71,9 @@ func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdic
 	if held.holder.isTake() && it.Action == api.ActionExtend && it.DelayMs > api.MaxLeaseMillis {
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
+	if held.holder.repeated && it.Action == api.ActionNack && it.Reason == api.ReasonUnstarted {
+		return nil, api.Verdict{Code: api.CodeLeaseLost, Cause: api.CauseNotHolder}
+	}
 	return held, api.Verdict{}
 }
 
@@ -84,6 +87,7 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 	case api.ActionExtend:
 		held.extended = true
 		if c := held.holder; c.isTake() {
+			c.attemptID = ""
 			held.leaseMillis = int64(cmp.Or(it.DelayMs, c.queue.settings.LeaseMs))
 			c.setTimer(m.clock.LeaseMillis + held.leaseMillis)
 		}
@@ -222,6 +226,7 @@ func (m *Model) endLease(msg *message, e ending) {
 	q := c.queue
 	attempt := api.Attempt{AtMs: m.clock.WallMillis, Session: c.session.id, Consumer: c.number, Token: msg.token, Error: m.truncate(e.text)}
 	probe := msg.probe
+	c.attemptID = ""
 	c.drop(msg)
 	if m.version >= 6 {
 		e.uncounted = !m.recordInBreakers(c, msg, e)

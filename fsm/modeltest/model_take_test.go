@@ -66,11 +66,11 @@ func (m *Model) startTake(x *command.Take) Outcome {
 	switch {
 	case m.version < 3:
 		return answer(api.CodeUnsupported)
-	case x.MaxMessages > api.MaxItems, x.MaxBytes > api.MaxTakeBytes, x.LeaseMillis > api.MaxLeaseMillis:
+	case x.MaxMessages > api.MaxItems, x.MaxBytes > api.MaxTakeBytes, x.LeaseMillis > api.MaxLeaseMillis, len(x.AttemptID) > 128:
 		return answer(api.CodeInvalid)
 	case q == nil:
 		return answer(api.CodeNotFound)
-	case len(m.takeList()) >= m.takesLimit(q):
+	case len(m.takeList()) >= m.takesLimit(q) && m.takeToRepeat(q, x) == nil:
 		return busy(api.CauseSessions)
 	case !affords(&m.work.held, 1, m.bounds.Held):
 		return busy(api.CauseEntry)
@@ -78,11 +78,17 @@ func (m *Model) startTake(x *command.Take) Outcome {
 		return q.lock()
 	}
 	q.renew()
+	if c := m.takeToRepeat(q, x); c != nil {
+		return m.repeatTake(c, x)
+	}
 	s := m.sessions[x.Session]
 	c := &consumer{
 		session: s, number: x.Consumer, serial: m.nextSerial(), queue: q, taker: api.Taker{User: cmp.Or(s.principal, "anonymous"), Door: x.Door},
 		options: command.Consume{CreditMessages: cmp.Or(x.MaxMessages, 1), CreditBytes: cmp.Or(x.MaxBytes, api.MaxTakeBytes),
 			Concurrency: api.MaxItems, LeaseMillis: x.LeaseMillis},
+	}
+	if m.version >= 10 {
+		c.attemptID, c.takenAt = x.AttemptID, m.clock.LeaseMillis
 	}
 	if s.process.Boot != 0 {
 		s.tiedTakes = append(s.tiedTakes, c)
@@ -101,6 +107,35 @@ func (m *Model) startTake(x *command.Take) Outcome {
 	c.session, c.number, c.closing = &session{}, 0, true
 	m.updateAvailable(c)
 	m.removeIfDone(c)
+	return Outcome{Code: api.CodeOK, Value: c.serial}
+}
+
+// takeToRepeat returns the unchanged take of the last 5 minutes with the user and attempt ID of x, or nil.
+func (m *Model) takeToRepeat(q *queue, x *command.Take) *consumer {
+	user := cmp.Or(m.sessions[x.Session].principal, "anonymous")
+	for _, c := range q.takes {
+		if x.AttemptID != "" && c.attemptID == x.AttemptID && c.taker.User == user && m.clock.LeaseMillis < c.takenAt+300_000 {
+			return c
+		}
+	}
+	return nil
+}
+
+// repeatTake lets the leases of a take begin again, and sends them to the session of x.
+func (m *Model) repeatTake(c *consumer, x *command.Take) Outcome {
+	millis := int64(x.LeaseMillis)
+	if x.QueueLease {
+		millis = int64(c.queue.settings.LeaseMs)
+	}
+	c.repeated, c.timerAt = true, max(1, m.clock.LeaseMillis+millis)
+	receiver := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}
+	for _, msg := range c.held {
+		msg.leaseMillis, msg.deadline = millis, c.timerAt
+		e := receiver.delivery(msg)
+		e.LeaseMillis = uint32(millis)
+		m.effects = append(m.effects, e)
+	}
+	m.work.held += len(c.held)
 	return Outcome{Code: api.CodeOK, Value: c.serial}
 }
 

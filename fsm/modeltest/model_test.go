@@ -212,19 +212,22 @@ type consumer struct {
 	awaitedUntil  int64 // after the loss of its leader or node; 0: it is not awaited
 	awaitedCredit amount
 
-	session  *session
-	number   uint32
-	serial   uint64
-	queue    *queue
-	options  command.Consume // with defaults
-	held     []*message
-	timerAt  int64 // when its leases are checked next; 0: no timer
-	assigned uint64
-	taken    uint64
-	untaken  []uint64 // without acks: sizes of the messages that were assigned and not taken
-	closing  bool
-	taker    api.Taker // only of a take
-	breaker  *breaker  // from version 6 on, while it has failed since its last ack
+	session   *session
+	number    uint32
+	serial    uint64
+	queue     *queue
+	options   command.Consume // with defaults
+	held      []*message
+	timerAt   int64 // when its leases are checked next; 0: no timer
+	assigned  uint64
+	taken     uint64
+	untaken   []uint64 // without acks: sizes of the messages that were assigned and not taken
+	closing   bool
+	taker     api.Taker // only of a take
+	attemptID string    // of a take that is unchanged
+	takenAt   int64
+	repeated  bool
+	breaker   *breaker // from version 6 on, while it has failed since its last ack
 }
 
 func (q *queue) count(s status) (n uint64) {

@@ -5,6 +5,9 @@ const (
 	MaxTakeBytes = 8 << 20 // of the messages of a take; the first one is taken whatever its size
 	MaxTakes     = 131072  // takes of a shard that hold a lease
 	MaxDoorBytes = 16      // of the name of a door
+
+	MaxAttemptIDBytes = 128     // of the attempt ID of a take
+	AttemptIDMillis   = 300_000 // how long a take can be repeated by its attempt ID
 )
 
 // TakeOutcome is the two lowest bits of the value of the result of a take.

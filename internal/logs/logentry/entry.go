@@ -135,7 +135,7 @@ func traffic(x command.Command) (c logjson.Command) {
 	case *command.Take:
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.Queue, c.CreditMessages, c.CreditBytes = x.Consumer, x.Queue, x.MaxMessages, x.MaxBytes
-		c.LeaseMillis, c.QueueLease, c.Door = x.LeaseMillis, x.QueueLease, x.Door
+		c.LeaseMillis, c.QueueLease, c.Door, c.AttemptID = x.LeaseMillis, x.QueueLease, x.Door, x.AttemptID
 	case *command.Cancel:
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.Return = x.Consumer, x.Return

@@ -46,6 +46,7 @@ type Command struct {
 	LeaseMillis    uint32             `json:"lease,omitempty"`       // consume, take
 	QueueLease     bool               `json:"queue_lease,omitempty"` // take
 	Door           string             `json:"door,omitempty"`        // take
+	AttemptID      string             `json:"attempt_id,omitempty"`  // take
 	Return         bool               `json:"return,omitempty"`
 	Through        uint64             `json:"through,omitempty"`
 	Node           string             `json:"node,omitempty"`
