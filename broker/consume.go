@@ -41,6 +41,9 @@ func decodeTake(in *intake, payload []byte) (command.Command, error) {
 		OpHeader: head, Consumer: m.Consumer, Queue: m.Queue, MaxMessages: m.MaxMessages, MaxBytes: m.MaxBytes,
 		LeaseMillis: m.LeaseMs, QueueLease: m.QueueLease,
 	}
+	if m.AttemptID != "" && in.require(command.VersionRepeatedTakes, "an attempt ID") == nil { // otherwise it is ignored
+		x.AttemptID = m.AttemptID
+	}
 	// Door is the protocol of the take, which operators see. It stays empty for the native one.
 	if in.c.protocol != ProtocolTCP {
 		x.Door = string(in.c.protocol)

@@ -35,6 +35,9 @@ func serveWatch(c *conn, f transport.Frame) error {
 	case len(m.Queue) > api.MaxSystemNameBytes:
 		answer(transport.WatchReply{}, transport.Errorf(api.CodeInvalid, "a queue name of %d bytes, at most %d", len(m.Queue), api.MaxSystemNameBytes))
 		return nil
+	case len(m.AttemptID) > api.MaxAttemptIDBytes || (m.AttemptID != "" && m.WaitMs > 0):
+		answer(transport.WatchReply{}, transport.Errorf(api.CodeInvalid, "an attempt ID has at most %d bytes, and its watch cannot wait", api.MaxAttemptIDBytes))
+		return nil
 	case m.Want == 0:
 		c.watches.End(m.Queue, watch.ErrReplaced) // the cancelled watch sends its own answer
 		answer(transport.WatchReply{}, nil)
@@ -71,6 +74,13 @@ func awaitWatch(ctx context.Context, c *conn, m transport.Watch) (transport.Watc
 	sh := x.shards[0]
 	if err := sh.require(command.VersionTakes, "a watch"); err != nil {
 		return transport.WatchReply{}, err
+	}
+	m.User = "" // a client cannot ask for the takes of another user
+	if m.AttemptID != "" {
+		if !sh.version().RepeatsTakes() {
+			return transport.WatchReply{}, nil
+		}
+		m.User = c.principal.User
 	}
 	return sh.watches.Watch(ctx, m)
 }

@@ -37,13 +37,15 @@ type shardConn struct {
 
 	blockedBy atomic.Uint32 // an api.Cause: see Conn.BlockedBy
 	late      sync.Map      // from lateKey to chan []byte: the takes that wait for the body of a large message
+
+	attemptAsks chan struct{} // has an element for each running call of askForAttempt
 }
 
 // newShardConn returns a shard connection whose manager does not run yet.
 func newShardConn(c *Conn, group uint32, shard string) *shardConn {
 	sc := &shardConn{
 		conn: c, group: group, shard: shard, out: newOutbox(&c.opts, c.window),
-		stop: make(chan struct{}),
+		stop: make(chan struct{}), attemptAsks: make(chan struct{}, maxAttemptAsks),
 	}
 	sc.ctx, sc.cancel = context.WithCancel(c.ctx)
 	sc.node.Store(new(""))

@@ -41,6 +41,12 @@ type TakeOptions struct {
 	// empty queue also checks its owner. It cannot be combined with Wait or Collect.
 	NoWatch bool
 
+	// AttemptID, of at most 128 bytes, lets a caller repeat a Take whose answer was lost, on any Conn of the same
+	// user. For 5 minutes, a Take with the same ID gets the same messages and handles, and their leases begin again.
+	// That ends when one of the leases is settled, is extended or runs out. Messages that were taken twice in
+	// this way refuse Handle.Return. The ID is ignored below machine version 10, and cannot be combined with Collect.
+	AttemptID string
+
 	// Memory lets many takes share a limit of memory, of which those that wait for a message hold nothing. It may be nil.
 	Memory TakeMemory
 }
@@ -67,6 +73,10 @@ func (o *TakeOptions) check(queue string) error {
 		return errorf(api.CodeInvalid, "take", queue, "time to collect %v: must not be negative", o.Collect)
 	case (o.Wait > 0 || o.Collect > 0) && o.NoWatch:
 		return errorf(api.CodeInvalid, "take", queue, "wait %v: waiting needs a watch", max(o.Wait, o.Collect))
+	case len(o.AttemptID) > api.MaxAttemptIDBytes:
+		return errorf(api.CodeInvalid, "take", queue, "attempt ID of %d bytes: must have at most %d", len(o.AttemptID), api.MaxAttemptIDBytes)
+	case o.AttemptID != "" && o.Collect > 0:
+		return errorf(api.CodeInvalid, "take", queue, "an attempt ID cannot be combined with a time to collect")
 	}
 	return join(checkQueue("take", queue), orNil(checkTakenLease("take", queue, o.Lease)))
 }
@@ -169,7 +179,7 @@ func collectMore(ctx context.Context, c *Conn, queue string, o TakeOptions, take
 // takeFirst waits for messages, and takes those that are ready.
 func (c *Conn) takeFirst(ctx context.Context, queue string, o *TakeOptions) ([]Taken, error) {
 	for end := time.Now().Add(o.Wait); ; {
-		ready, err := c.awaitMessages(ctx, queue, max(1, o.Max), time.Until(end))
+		ready, err := c.awaitMessages(ctx, queue, o, end)
 		if !ready {
 			return nil, err
 		}
@@ -249,7 +259,7 @@ func (t *pendingTake) control(queue string, o *TakeOptions) *control {
 	body := transport.Take{
 		Queue: queue, MaxMessages: uint32(o.Max), MaxBytes: uint32(o.MaxBytes),
 		// ZeroLease is negative, and is sent as 0. QueueLease tells the default from that.
-		LeaseMs: uint32(roundUp(max(o.Lease, 0))), QueueLease: o.Lease == 0,
+		LeaseMs: uint32(roundUp(max(o.Lease, 0))), QueueLease: o.Lease == 0, AttemptID: o.AttemptID,
 	}
 	return &control{
 		op: transport.OpTake, name: "take", resource: queue, take: t,
@@ -326,9 +336,13 @@ func (t *pendingTake) add(d *transport.Delivery) {
 // lateWait is how long a take waits for late records. The node gives up earlier.
 const lateWait = 8 * time.Second
 
-type lateKey struct{ incarnation, token uint64 }
+// lateKey names a delivery. It has the consumer number, because a take and its repeat get the same tokens.
+type lateKey struct {
+	incarnation, token uint64
+	consumer           uint32
+}
 
-func lateKeyOf(d *transport.Delivery) lateKey { return lateKey{d.Incarnation, d.Token} }
+func lateKeyOf(d *transport.Delivery) lateKey { return lateKey{d.Incarnation, d.Token, d.Consumer} }
 
 // passLate gives a record to the take that waits for it, and reports whether there is one.
 func (sc *shardConn) passLate(d *transport.Delivery) bool {

@@ -22,6 +22,9 @@ import (
 //
 // If a take has just left ready messages in its queue (a backlog), the next take skips the Watch,
 // unless other callers wait.
+//
+// The shared Watch cannot see that a take with an attempt ID would repeat an earlier one. So such a take
+// asks for that by itself: before it waits, and afterwards, because the earlier one may have waited too.
 
 const (
 	// watchSettled is how long a caller must have waited with an unanswered Watch, before the silence
@@ -35,6 +38,10 @@ const (
 	watchLinger = 100 * time.Millisecond
 
 	maxWatchWait = api.MaxWatchMillis * time.Millisecond
+
+	// maxAttemptAsks limits the unanswered Watches with an attempt ID in a shard. Further takes wait for their turn,
+	// because thousands of long polls may end together.
+	maxAttemptAsks = maxRPCs / 4
 )
 
 // errNodeStops ends the waiting watches at a node that has asked its clients to leave.
@@ -78,14 +85,18 @@ func newWatches(c *Conn) *watches {
 	return &watches{conn: c, queues: map[string]*queueWatch{}, backlogs: map[string]time.Time{}}
 }
 
-// awaitMessages waits until a take of up to want messages is worth a log entry. It returns true when
-// the take would get something or the queue is gone, and false when wait has passed or the node stops.
-// With wait 0 it only asks. The caller has checked the machine version.
-func (c *Conn) awaitMessages(ctx context.Context, queue string, want int, wait time.Duration) (ready bool, err error) {
-	s := c.watches
+// awaitMessages waits until a take is worth a log entry. It returns true when the take would get
+// something or the queue is gone, and false when end has passed or the node stops. After end it only
+// asks. The caller has checked the machine version.
+func (c *Conn) awaitMessages(ctx context.Context, queue string, o *TakeOptions, end time.Time) (ready bool, err error) {
+	s, want := c.watches, max(1, o.Max)
 	if s.hasBacklog(queue) {
 		return true, nil
 	}
+	if ready, err := s.askForAttempt(ctx, queue, o); ready || err != nil {
+		return ready, err
+	}
+	wait := time.Until(end)
 	if wait <= 0 {
 		return s.ask(ctx, queue, want)
 	}
@@ -108,6 +119,9 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, want int, wait t
 		up := <-w.woken
 		return up.ready, up.err
 	}
+	if ready, err := s.askForAttempt(ctx, queue, o); ready || err != nil {
+		return ready, err
+	}
 	// An unanswered Watch means an empty queue only if it has been at a node for long enough.
 	tooShort := sentAt.IsZero() || min(wait, time.Since(sentAt)) < watchSettled
 	// Without a node name there is no connection, and the silence says nothing either.
@@ -115,6 +129,24 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, want int, wait t
 		return s.ask(ctx, queue, want)
 	}
 	return false, nil
+}
+
+// askForAttempt reports whether a take with an attempt ID would get messages now. It is false without an ID.
+func (s *watches) askForAttempt(ctx context.Context, queue string, o *TakeOptions) (ready bool, err error) {
+	if o.AttemptID == "" {
+		return false, nil
+	}
+	ctx, cancel := s.conn.bounded(ctx)
+	defer cancel()
+	asks := s.conn.shardConnOf(queue).attemptAsks
+	select {
+	case asks <- struct{}{}:
+		defer func() { <-asks }()
+	case <-ctx.Done():
+		return false, localError(api.CodeTimeout, "take", queue, "", ctxError(ctx))
+	}
+	r, err := s.send(ctx, transport.Watch{Queue: queue, Want: uint32(max(1, o.Max)), AttemptID: o.AttemptID}, nil)
+	return r.Messages > 0 || r.Gone, err
 }
 
 // ask reports whether a take is worth a log entry now.

@@ -74,7 +74,7 @@ func (l *fakeLeader) arrived(n int) []arrivedWatch {
 func (l *fakeLeader) await(ctx context.Context, caller, queue string, want int, wait time.Duration) {
 	defer synctest.Wait()
 	go func() {
-		ready, err := l.conn.awaitMessages(ctx, queue, want, wait)
+		ready, err := l.conn.awaitMessages(ctx, queue, &TakeOptions{Max: want}, time.Now().Add(wait))
 		outcome := fmt.Sprint(caller, " ", ready)
 		if err != nil {
 			outcome = caller + " " + asError(err).Code.String()
@@ -116,7 +116,7 @@ func TestAGatewayTakesIfAnOlderNodeHasNotCheckedTheLock(t *testing.T) {
 	withFakeLeader(t, func(t *testing.T, l *fakeLeader) {
 		gateway := l.cluster.connect(WithFixedSession(nil))
 		defer gateway.Close()
-		ready, err := gateway.awaitMessages(t.Context(), "q", 1, 0)
+		ready, err := gateway.awaitMessages(t.Context(), "q", &TakeOptions{}, time.Now())
 		require.NoError(t, err)
 		require.True(t, ready)
 	})

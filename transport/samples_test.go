@@ -108,6 +108,7 @@ func samples(t testing.TB) []sample {
 			{Incarnation: 12, Place: 6, Token: 97, Action: api.ActionNack, Reason: api.ReasonMessage, Error: "boom"}}}),
 		of("consume", OpConsume, 11, Consume{OpHeader: OpHeader{Handle: 1, Number: 44, AnsweredThrough: 43}, Consumer: 3, Queue: "jobs", CreditMessages: 32, CreditBytes: 8 << 20, Concurrency: 4}),
 		of("take", OpTake, 19, Take{OpHeader: OpHeader{Handle: 1, Number: 48, AnsweredThrough: 47}, Consumer: 1<<31 | 48, Queue: "jobs", MaxMessages: 10, LeaseMs: 30_000}),
+		of("take-attempt", OpTake, 19, Take{OpHeader: OpHeader{Handle: 1, Number: 48, AnsweredThrough: 47}, Consumer: 1<<31 | 48, Queue: "jobs", AttemptID: "try-1"}),
 		of("route", OpRoute, 20, Route{OpHeader: OpHeader{Handle: 1, Number: 49, AnsweredThrough: 47, Predecessor: 48}, Count: 1, Stop: api.StopBusy,
 			Records: wire.AppendBytes(nil, append((&routed.Address{Exchange: "orders", Keys: []string{"eu.new"}}).AppendTo(nil), hexFile(t, "record/testdata/golden/plain.hex")...))}),
 		of("cancel", OpCancel, 13, Cancel{OpHeader: OpHeader{Handle: 1, Number: 45, AnsweredThrough: 44}, Consumer: 3, Return: true}),

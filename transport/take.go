@@ -16,18 +16,30 @@ type Take struct {
 	MaxBytes    uint32 // 0 means 8 MiB
 	LeaseMs     uint32 // 0 to 24 h
 	QueueLease  bool   `body:"required"` // the setting of the queue holds in place of LeaseMs
+
+	// Added later:
+
+	AttemptID string // a take of the same user and queue with this ID gets the same leases; ignored below machine version 10
 }
 
 // AppendTo appends the encoded body.
 func (t Take) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 7)
+	fields := 7
+	if t.AttemptID != "" {
+		fields++
+	}
+	b = wire.AppendArrayLen(b, fields)
 	b = t.OpHeader.AppendTo(b)
 	b = wire.AppendUint(b, uint64(t.Consumer))
 	b = wire.AppendString(b, t.Queue)
 	b = wire.AppendUint(b, uint64(t.MaxMessages))
 	b = wire.AppendUint(b, uint64(t.MaxBytes))
 	b = wire.AppendUint(b, uint64(t.LeaseMs))
-	return wire.AppendBool(b, t.QueueLease)
+	b = wire.AppendBool(b, t.QueueLease)
+	if t.AttemptID != "" {
+		b = wire.AppendString(b, t.AttemptID)
+	}
+	return b
 }
 
 // Decode decodes the body.
@@ -41,6 +53,11 @@ func (t *Take) Decode(payload []byte) error {
 	t.MaxBytes = c.Uint32()
 	t.LeaseMs = c.Uint32()
 	t.QueueLease = c.Bool()
+	t.AttemptID = ""
+	if more > 0 {
+		t.AttemptID = c.StringMax(api.MaxAttemptIDBytes)
+		more--
+	}
 	c.SkipN(more)
 	return decoded(&c, "Take")
 }

@@ -14,6 +14,10 @@ type Watch struct {
 	// Added later:
 
 	Session [16]byte // without a wait: also ask for a take if the queue is locked for this session; zero: none
+
+	// With an AttemptID the watch does not wait, and only asks whether a take with that ID would get messages.
+	AttemptID string
+	User      string // whose AttemptID it is; set by the client's node
 }
 
 // WatchReply answers a Watch. It is zero if the wait has passed without a message.

@@ -159,14 +159,14 @@ func (s *Shard) decide(ctx context.Context, m transport.Watch) (transport.WatchR
 	if m.WaitMs > 0 {
 		return s.board.wait(ctx, m.Queue, want, waitOf(m))
 	}
-	if r := s.board.ask(m.Queue, want, m.Session); r.Messages > 0 || r.Gone {
+	if r := s.board.ask(m, want); r.Messages > 0 || r.Gone {
 		return r, nil
 	}
 	err := s.o.Group.Verify(ctx)
 	if err != nil && ctx.Err() == nil { // if ctx has ended, its cause is returned below instead
 		return transport.WatchReply{}, err
 	}
-	r := s.board.ask(m.Queue, want, m.Session)
+	r := s.board.ask(m, want)
 	// ctx ends with the route. If it has ended, the replica may have been replaced since Verify, and r proves nothing.
 	return r, context.Cause(ctx)
 }
