@@ -176,7 +176,8 @@ func sizeOf(m *client.Taken) int {
 	return bytes
 }
 
-// giveBack returns leases without a failure. If that fails, they run out.
+// giveBack returns leases without a failure. If that fails, they run out. The broker refuses it if another
+// request has got the same leases by their attempt ID.
 func giveBack(c *client.Conn, taken []client.Taken) {
 	items := make([]client.Settlement, len(taken))
 	for i := range taken {

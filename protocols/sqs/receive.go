@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // encodingAttribute marks a body that is in base64, because XML cannot carry it. It is returned whether the
@@ -29,7 +30,7 @@ type receiveInput struct {
 	OldSystemNames      []string `json:"AttributeNames" query:"AttributeName" max:"32"`
 	// CelerySystemName is a parameter of the Query form that Celery's library kombu 5.3 and 5.4 puts into JSON.
 	CelerySystemName string `json:"AttributeName.1"`
-	// AttemptID is accepted and has no effect, as the manual says: the messages of a lost answer return after their lease.
+	// AttemptID lets a caller repeat a receive from a FIFO queue whose answer was lost.
 	AttemptID string `json:"ReceiveRequestAttemptId"`
 }
 
@@ -83,6 +84,12 @@ func (in *receiveInput) takeOptions(q *queue) client.TakeOptions {
 		o.Lease = cmp.Or(seconds(*in.VisibilityTimeout), client.ZeroLease)
 	case q.visibleAtOnce():
 		o.Lease = client.ZeroLease
+	}
+	if q.fifo() {
+		o.AttemptID = in.AttemptID
+	}
+	if len(o.AttemptID) > api.MaxAttemptIDBytes { // longer than Amazon allows, but a refusal would protect nothing
+		o.AttemptID = sha256Of([]byte(o.AttemptID))
 	}
 	return o
 }
