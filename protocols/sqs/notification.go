@@ -87,20 +87,27 @@ func (n *notification) body() ([]byte, error) {
 	return nil, invalid("MessageStructure must be json, not %.40q", n.Structure)
 }
 
+// requireIDs returns an error if a FIFO topic needs an ID that the message lacks.
+func (n *notification) requireIDs(t topic) error {
+	switch {
+	case isFIFO(t.name) && n.GroupID == "":
+		return missing("MessageGroupId")
+	case isFIFO(t.name) && n.DedupID == "" && t.attribute(attrByContent) != "true":
+		return invalid("a FIFO topic without %s needs a MessageDeduplicationId", attrByContent)
+	}
+	return nil
+}
+
 func (n *notification) addIDs(m *client.Message, t topic) error {
 	if err := checkIDForms(n.GroupID, n.DedupID); err != nil {
 		return err
 	}
-	switch fifo := isFIFO(t.name); {
-	case !fifo && n.DedupID != "":
-		return invalid("only a FIFO topic accepts a MessageDeduplicationId")
-	case !fifo:
+	if !isFIFO(t.name) {
 		m.Tenant = n.GroupID
+		if n.DedupID != "" {
+			return invalid("only a FIFO topic accepts a MessageDeduplicationId")
+		}
 		return nil
-	case n.GroupID == "":
-		return missing("MessageGroupId")
-	case n.DedupID == "" && t.attribute(attrByContent) != "true":
-		return invalid("a FIFO topic without %s needs a MessageDeduplicationId", attrByContent)
 	}
 	id, scope := n.DedupID, t.name // two topics may share a queue
 	if id == "" {
@@ -168,7 +175,7 @@ func (n *notification) attributeValues() map[string]any {
 			continue
 		}
 		text := *a.Value.StringValue
-		var list []any
+		var list any // at Amazon a single value will do
 		switch {
 		case baseType(a.Value.DataType) == typeNumber:
 			values[a.Name], _ = strconv.ParseFloat(text, 64) // infinite if it is too large

@@ -195,6 +195,9 @@ func (c *call) findSubscribers(name string, list []*publication, size int) error
 			return err
 		}
 		for i := 0; i < len(list) && first == ""; i++ {
+			if err := list[i].requireIDs(t); err != nil { // as in SQS, this fails the whole batch
+				return err
+			}
 			if list[i].raw, list[i].err = list[i].rawMessage(t); list[i].err == nil {
 				c.addTrace(&list[i].raw)
 			}

@@ -152,6 +152,7 @@ func TestPublish(t *testing.T) {
 				c.snsRefused("InvalidParameter", cause, "Publish", append([]string{"TopicArn", topic, "Message", "x"}, more...)...)
 			}
 			c.snsRefused("ParameterValueInvalid", "not a number", "Publish", append(typed(1, "n", "Number", "x"), "TopicArn", topic, "Message", "x")...)
+			c.snsRefused("InvalidParameter", "MessageGroupId", "PublishBatch", batch(fifo, []string{"Message", "x"})...)
 			c.snsRefused("EmptyBatchRequest", "entry", "PublishBatch", batch(topic)...)
 			c.snsRefused("TooManyEntriesInBatchRequest", "10", "PublishBatch", batch(topic, make([][]string, 11)...)...)
 			half := []string{"Message", strings.Repeat("x", 129<<10)}

@@ -135,18 +135,17 @@ type subscribeInput struct {
 }
 
 func subscribe(c *call, in *subscribeInput) (any, error) {
+	t, err := c.topicOf("TopicArn", in.TopicARN)
 	queue, isQueue := nameInARN(in.Endpoint)
 	switch {
+	case err != nil:
+		return nil, err
 	case in.Protocol != protocolSQS:
 		return nil, invalid("the Protocol %.40q is not supported: only SQS queues can subscribe", in.Protocol)
 	case !isQueue:
 		return nil, invalid("Endpoint must be the QueueArn of a queue, unlike %.120q", in.Endpoint)
 	}
 	wanted, err := subscriptionRules.check("subscription", in.Attributes)
-	if err != nil {
-		return nil, err
-	}
-	t, err := c.topicOf("TopicArn", in.TopicARN)
 	if err == nil {
 		err = c.checkSubscriber(t, queue)
 	}

@@ -34,7 +34,7 @@ var topicRules = attributeRules{
 	attrFIFOTopic:      anyCase(booleans),
 	attrByContent:      anyCase(booleans),
 	attrTopicScope:     words("Topic", topicByGroup),
-	"KmsMasterKeyId":   noKeys,
+	"KmsMasterKeyId":   noTopicKeys,
 	"ArchivePolicy":    noArchive,
 }
 
@@ -43,6 +43,10 @@ func displayNames(text string) (string, error) {
 		return "", fmt.Errorf("must be one line of at most %d characters", maxLineCharacters)
 	}
 	return text, nil
+}
+
+func noTopicKeys(string) (string, error) {
+	return "", errors.New("FerryMQ encrypts no files: encrypt the disks of the nodes")
 }
 
 func noArchive(text string) (string, error) {

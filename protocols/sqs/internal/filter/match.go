@@ -47,5 +47,6 @@ func (m *Matcher) value(f *field, value any, has bool) bool {
 	if text, ok := value.(string); ok {
 		m.steps += len(f.tests) * (len(text) / bytesPerStep / bytesPerStep) // anything-but hashes it
 	}
+	value = rounded(value)
 	return slices.ContainsFunc(f.tests, func(t test) bool { return t(value) })
 }

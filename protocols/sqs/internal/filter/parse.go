@@ -168,7 +168,8 @@ func operatorOf(item any) (string, any) {
 func parseTest(item any) (test, error) {
 	switch item.(type) {
 	case nil, bool, string, float64:
-		return func(value any) bool { return value == item }, checkNumber(item)
+		want := rounded(item)
+		return func(value any) bool { return value == want }, checkNumber(item)
 	}
 	switch name, operand := operatorOf(item); name {
 	case "":
@@ -185,6 +186,14 @@ func parseTest(item any) (test, error) {
 	default:
 		return parseText(name, operand)
 	}
+}
+
+// rounded returns a number with the five decimals that Amazon compares, and any other value as it is.
+func rounded(value any) any {
+	if n, ok := value.(float64); ok && math.Abs(n) <= maxNumber {
+		return math.Round(n*1e5) / 1e5
+	}
+	return value
 }
 
 func checkNumber(value any) error {
@@ -238,7 +247,7 @@ func parseAnythingBut(operand any) (test, error) {
 			}
 			tests = append(tests, t)
 		case isText || isNumber:
-			values[item] = true
+			values[rounded(item)] = true
 		default:
 			return nil, errors.New("anything-but needs strings or numbers, or prefix, suffix or equals-ignore-case")
 		}
@@ -258,7 +267,7 @@ func parseNumeric(operand any) (test, error) {
 	}
 	low, high := math.Inf(-1), math.Inf(1)
 	for pair := range slices.Chunk(list, 2) {
-		n, ok := pair[1].(float64)
+		n, ok := rounded(pair[1]).(float64)
 		if err := checkNumber(n); err != nil || !ok {
 			return nil, cmp.Or(err, errNumeric)
 		}
