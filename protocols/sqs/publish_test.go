@@ -23,10 +23,8 @@ func inGroup(group, id string) []string {
 // limit gives a queue room for so many messages and bytes.
 func (c *caller) limit(queue string, messages, bytes uint64) {
 	c.Helper()
-	info, err := c.node.Conn.Queue(c.Context(), queue)
-	require.NoError(c, err)
-	info.Settings.MaxMessages, info.Settings.MaxBytes = messages, bytes
-	require.NoError(c, c.node.Conn.UpdateQueue(c.Context(), queue, info.Settings))
+	change := client.QueueChange{Settings: client.QueueSettings{MaxMessages: messages, MaxBytes: bytes}}
+	require.NoError(c, c.node.Conn.ChangeQueue(c.Context(), queue, change))
 }
 
 func TestPublish(t *testing.T) {

@@ -46,8 +46,7 @@ var snsActions = map[string]action{
 func (c *call) runSNS(body []byte) (result any, err error) {
 	run := snsActions[c.action]
 	if run == nil {
-		return nil, wire.InvalidAction.Errorf("the SNS action %.80q is not supported: a topic here has only SQS queues as its subscribers, "+
-			"which need no confirmation", c.action)
+		return nil, wire.InvalidAction.Errorf("the SNS action %.80q is not supported: FerryMQ has only topics whose subscribers are SQS queues", c.action)
 	}
 	c.request.Note(c.action)
 	if err = c.conn.RequireMachineVersion(c.context(), snsVersion); errors.Is(err, client.ErrUnsupported) {

@@ -25,7 +25,7 @@ const (
 	topicByGroup   = "MessageGroup"
 )
 
-var topicRules = attributeRules{
+var topicRules = withFeedback(attributeRules{
 	"DisplayName":      displayNames,
 	"Policy":           accessPolicies,
 	"DeliveryPolicy":   jsonObjects,
@@ -36,6 +36,23 @@ var topicRules = attributeRules{
 	attrTopicScope:     words("Topic", topicByGroup),
 	"KmsMasterKeyId":   noTopicKeys,
 	"ArchivePolicy":    noArchive,
+})
+
+// withFeedback adds the attributes of delivery logs. Terraform switches them off in each new topic.
+func withFeedback(rules attributeRules) attributeRules {
+	for _, protocol := range []string{"Application", "Firehose", "HTTP", "Lambda", "SQS"} {
+		for _, name := range []string{"SuccessFeedbackSampleRate", "SuccessFeedbackRoleArn", "FailureFeedbackRoleArn"} {
+			rules[protocol+name] = noFeedback
+		}
+	}
+	return rules
+}
+
+func noFeedback(text string) (string, error) {
+	if text != "0" {
+		return "", errors.New("delivery logs are not supported: use ferry trace")
+	}
+	return "", nil
 }
 
 func displayNames(text string) (string, error) {

@@ -40,6 +40,7 @@ func TestTopicsAndSubscriptions(t *testing.T) {
 			topic := c.topic("FifoTopic", "true")
 			c.snsOK("SetTopicAttributes", "TopicArn", topic, "AttributeName", "DisplayName", "AttributeValue", text)
 			c.snsOK("SetTopicAttributes", "TopicArn", topic, "AttributeName", "ContentBasedDeduplication", "AttributeValue", "True")
+			c.snsOK("SetTopicAttributes", "TopicArn", topic, "AttributeName", "SQSSuccessFeedbackSampleRate", "AttributeValue", "0") // as Terraform does
 			a := c.snsOK("GetTopicAttributes", "TopicArn", topic)
 			require.Equal(c, []string{text, "true", "true"}, []string{a.attribute("DisplayName"), a.attribute("ContentBasedDeduplication"), a.attribute("FifoTopic")})
 			require.NotEmpty(c, decodeJSON(c, a.attribute("Policy")))
@@ -80,6 +81,7 @@ func TestTopicsAndSubscriptions(t *testing.T) {
 				"KmsMasterKeyId": create("a", "KmsMasterKeyId", "key"), "archives": create("a", "ArchivePolicy", `{"MessageRetentionPeriod":1}`),
 				"Effect Allow": create("a", "Policy", `{"Statement":{"Effect":"Deny"}}`), `"Other"`: create("a", "Other", "1"),
 				"at most 4096":         create("a", "DeliveryPolicy", `{"a":"`+strings.Repeat("x", 5000)+`"}`),
+				"delivery logs":        create("a", "SQSFailureFeedbackRoleArn", "arn"),
 				"DataProtectionPolicy": {"Name", "a", "DataProtectionPolicy", "{}"},
 			} {
 				c.snsRefused("InvalidParameter", cause, "CreateTopic", parameters...)
