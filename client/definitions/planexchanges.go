@@ -6,10 +6,8 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -120,20 +118,6 @@ func planExchanges(p *plan) {
 		t.then("", func(ctx context.Context) error { return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange)) })
 	}
 	checkOldReferences(p)
-}
-
-// withTopicLabels returns the wanted labels of an exchange. If it is a topic of SNS, its programs change attributes and
-// tags at any time, so the cluster's stay.
-func (p *plan) withTopicLabels(s subject, want, have map[string]string) map[string]string {
-	if have[snstopic.Label] == "" {
-		return want
-	}
-	all := maps.Clone(want)
-	maps.DeleteFunc(all, func(name, _ string) bool { return strings.HasPrefix(name, api.ChangingLabels) })
-	if all = p.withDoorLabels(all, have); !maps.Equal(all, want) {
-		p.note(s, "labels", "the SNS topic has other attributes or tags, which stay: change them through SNS")
-	}
-	return all
 }
 
 // hashVersion is the first machine version with consistent-hash exchanges.

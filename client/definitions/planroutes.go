@@ -11,8 +11,8 @@ import (
 )
 
 // This file plans the changes of bindings and schedules, the two kinds of definitions that bring messages
-// to queues. A binding has no settings, so it is only created or pruned. A schedule can also be updated,
-// and then stays paused if it was. Both need their ends to exist after the plan.
+// to queues. A binding has no settings, so it is only created or pruned, unless it is of SNS (plansns.go).
+// A schedule can also be updated, and then stays paused if it was. Both need their ends to exist after the plan.
 //
 // The file also prunes the sources of messages, which are topics and exchanges.
 
@@ -24,7 +24,7 @@ func planBindings(p *plan) {
 	for _, b := range pruned(p.have.bindings, afterwards(p.want.Bindings, nil, false)) {
 		others[b.def.route()] = append(others[b.def.route()], b)
 	}
-	for _, b := range p.want.Bindings {
+	for _, b := range planSNSSubscriptions(p, staying) {
 		s, alike := b.subject(), others[b.route()]
 		checkEnds(p, &b)
 		if have := p.have.bindings[s.name]; have != nil {
