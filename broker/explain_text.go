@@ -20,6 +20,8 @@ func reasonsOf(s fsm.View, x fsm.Explanation, slowed fsm.Slowed) (reasons []tran
 		// For a cause that concerns one consumer or message, the switch replaces Name by the ID of that.
 		r := transport.ExplainReason{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(y), AtMs: y.WallMillis, TakesBytes: y.Takes}
 		switch y.Kind {
+		case api.ExplainBound, api.ExplainBindingStopped:
+			r.Text = bindingText(y, x.Queue)
 		case api.ExplainAloneWaits, api.ExplainConsumerBreaker, api.ExplainExclusiveWaits:
 			if y.Session != (api.SessionID{}) {
 				r.Name = consumerID(y.Session, y.Consumer)
@@ -66,8 +68,6 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return limitText(y)
 	case api.ExplainOwned, api.ExplainUnused:
 		return ruleText(y)
-	case api.ExplainBound, api.ExplainBindingStopped:
-		return bindingText(y)
 	case api.ExplainParked:
 		return api.Count(y.Count, "dead message") + " waiting for room in " + y.Name
 	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall, api.ExplainTargetTaken, api.ExplainTargetAlarm, api.ExplainTargetHeld:

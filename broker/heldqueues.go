@@ -137,6 +137,7 @@ func heldReasons(ctx context.Context, sh *shard, queue string) (reasons []transp
 type source struct {
 	topic, exchange string
 	key             string // only of a direct exchange
+	isSNS           bool   // the exchange is an SNS topic, whose messages have the keys of all its subscriptions
 }
 
 // sourcesOf returns the sources of a queue's messages, also those behind other exchanges.
@@ -151,9 +152,11 @@ func sourcesOf(s fsm.View, queue string) (all []source) {
 		if found[i].Stopped {
 			continue
 		}
-		switch e, _ := exchanges.Get(b.Source); e.Exchange.Type {
-		case api.ExchangeConsistentHash: // it makes no copies
-		case api.ExchangeDirect:
+		switch e, _ := exchanges.Get(b.Source); {
+		case isSNSTopic(&e.Exchange):
+			all = append(all, source{exchange: b.Source, isSNS: true})
+		case e.Exchange.Type == api.ExchangeConsistentHash: // it makes no copies
+		case e.Exchange.Type == api.ExchangeDirect:
 			all = append(all, source{exchange: b.Source, key: b.Key})
 		default:
 			all = append(all, source{exchange: b.Source})

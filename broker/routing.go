@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -97,19 +98,21 @@ func checkAddress(r rights, a *routed.Address) string {
 // bindingText describes a binding in an explanation, the answer to the query "explain". y.Name is its source
 // exchange, y.Note its owner, and y.Count the number of further such bindings. A binding is stopped while its owner
 // lacks a right.
-func bindingText(y *fsm.ExplainedCause) string {
-	binding := fmt.Sprintf("exchange %s with key %q", y.Name, y.Key)
-	text := "the queue is bound to " + binding
+func bindingText(y *fsm.ExplainedCause, queue string) string {
+	source := fmt.Sprintf("exchange %s with key %q", y.Name, y.Key)
+	text, binding, bind := "the queue is bound to "+source, "the binding from "+source+" to this queue", "bind"
+	if y.Upstream {
+		binding = "the binding from " + source + " to an exchange before this queue"
+	} else if snstopic.IsSubscription(y.Name, queue, false, y.Key) {
+		text, binding, bind = "the queue subscribes to the SNS topic "+y.Name, "the subscription to the SNS topic "+y.Name, "subscribe"
+	}
 	if y.Kind == api.ExplainBindingStopped {
-		end, on := "this queue", "its destination"
-		if y.Upstream {
-			end = "an exchange before this queue"
-		}
+		on := "its destination"
 		if y.Lacks == access.Consume {
 			on = "its source"
 		}
-		text = fmt.Sprintf("the binding from %s to %s is stopped: its owner %s lacks the right %v on %s. "+
-			"Give the right back, or bind again as a user who has it", binding, end, y.Note, y.Lacks, on)
+		text = fmt.Sprintf("%s is stopped: its owner %s lacks the right %v on %s. "+
+			"Give the right back, or %s again as a user who has it", binding, y.Note, y.Lacks, on, bind)
 	}
 	if y.Count > 0 {
 		text += ". The list leaves out " + api.Count(y.Count, "such binding")

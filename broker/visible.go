@@ -267,7 +267,7 @@ func editedReply[T any](ctx context.Context, qs *queries, q *routedQuery, edit f
 // their text.
 var namedAfter = map[string]string{
 	api.ExplainMissed: "of topic ", api.ExplainTopicUnseen: "of topic ", api.ExplainStopped: "on topic ",
-	api.ExplainTopicRefuses: "required subscription ", api.ExplainLimit: "by topic ",
+	api.ExplainTopicRefuses: "subscription ", api.ExplainLimit: "by topic ",
 	api.ExplainTargetMissing: "the target ", api.ExplainTargetFull: "the target ", api.ExplainTargetAlarm: "the target ",
 	api.ExplainTargetDenied: "the target ", api.ExplainTargetTooSmall: "the target ", api.ExplainTargetTaken: "the target ",
 	api.ExplainTargetHeld: "the target ", api.ExplainSiblingHeld: "the held queue ",
