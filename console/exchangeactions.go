@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -18,7 +19,7 @@ func exchangePath(exchange string) string { return Path + "exchanges/" + words.P
 // exchangeOffers returns the buttons on the page of an exchange.
 func exchangeOffers(c *caller, e *client.ExchangeInfo) []offer {
 	var names []string
-	if !e.Internal {
+	if !e.Internal && !status.IsSNSTopic(e) { // the form would bypass filters and envelopes
 		names = append(names, "publish")
 	}
 	names = append(names, "bind")

@@ -35,6 +35,9 @@ type exchangeRow struct {
 // IsDefault reports whether it is the default exchange of a vhost, which has no page.
 func (e exchangeRow) IsDefault() bool { return e.Label == status.DefaultExchange && e.Bindings == 0 }
 
+// IsSNSTopic reports whether it is a topic of SNS.
+func (e exchangeRow) IsSNSTopic() bool { return status.IsSNSTopic(&e.ExchangeInfo) }
+
 // exchangeRates are the messages a second that are published to an exchange, and their copies in queues.
 type exchangeRates struct {
 	In, Out float32
@@ -237,6 +240,7 @@ type bindingRow struct {
 	client.BindingInfo
 	ID     string // of its row, so that a refresh moves the row with its button
 	Offers []offer
+	SNS    *status.SNSSubscription // nil for another binding
 }
 
 var bindingColumns = map[string]table.Column[bindingRow]{
@@ -249,7 +253,11 @@ var bindingColumns = map[string]table.Column[bindingRow]{
 
 // bindingsOf returns all bindings that match.
 func bindingsOf(ctx context.Context, c *caller, f client.BindingFilter) (l bindingList) {
-	l.Rows, l.More, l.Failure = collect(c.conn.Bindings(ctx, f), func(b client.BindingInfo) bindingRow { return bindingRow{BindingInfo: b} })
+	var all []client.BindingInfo
+	all, l.More, l.Failure = collect(c.conn.Bindings(ctx, f), func(b client.BindingInfo) client.BindingInfo { return b })
+	for i, subscription := range status.SNSSubscriptions(all) {
+		l.Rows = append(l.Rows, bindingRow{BindingInfo: all[i], SNS: subscription})
+	}
 	return l
 }
 

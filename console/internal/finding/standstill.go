@@ -43,7 +43,7 @@ var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
 	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
 	api.ExplainConsumerBreaker, api.ExplainKeepsOverflow, api.ExplainLimit, api.ExplainHeld, api.ExplainSiblingHeld, api.ExplainGroupWaits,
-	api.ExplainTenantsBusy, api.ExplainAbandoned, api.ExplainPaced,
+	api.ExplainTenantsBusy, api.ExplainAbandoned, api.ExplainPaced, api.ExplainTopicRefuses,
 })
 
 const noLook = "Ask a user with the right look on this queue, who sees more."

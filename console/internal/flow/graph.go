@@ -148,13 +148,7 @@ func newGraph(s *Scene, focus string) *graph {
 			g.connect(n, g.node(exchange, e.Alternate), route, "(no match)", e.Stopped)
 		}
 	}
-	for _, b := range s.Bindings {
-		from, to := g.node(exchange, b.Source), g.ofQueue[b.Destination]
-		if b.ToExchange {
-			to = g.node(exchange, b.Destination)
-		}
-		g.connect(from, to, route, keyOf(from, b.Binding), b.Stopped)
-	}
+	g.addBindings(s.Bindings)
 	for i, x := range s.Schedules {
 		n, to := g.node(schedule, x.Target+" "+x.Name), g.ofQueue[x.Target]
 		n.name, n.info = x.Name, &s.Schedules[i]
@@ -178,6 +172,28 @@ func newGraph(s *Scene, focus string) *graph {
 		return ok && e.Standard && len(n.in)+len(n.out) == 0
 	})
 	return g
+}
+
+// addBindings adds the edges of bindings. That of an SNS subscription has its filter in place of a key.
+func (g *graph) addBindings(bindings []client.BindingInfo) {
+	subscriptions := status.SNSSubscriptions(bindings)
+	for i, b := range bindings {
+		from, to := g.node(exchange, b.Source), g.ofQueue[b.Destination]
+		if b.ToExchange {
+			to = g.node(exchange, b.Destination)
+		}
+		if sub := subscriptions[i]; sub == nil {
+			g.connect(from, to, route, keyOf(from, b.Binding), b.Stopped)
+		} else if !sub.Replaced {
+			g.connect(from, to, route, sub.Filter, b.Stopped)
+		}
+	}
+}
+
+// isSNSTopic reports whether a node is a topic of SNS.
+func (n *node) isSNSTopic() bool {
+	e, ok := n.info.(*client.ExchangeInfo)
+	return ok && status.IsSNSTopic(e)
 }
 
 func (g *graph) addQueues(s *Scene, focus string, receipts []receipt) {
@@ -239,6 +255,9 @@ func isTemporary(q status.Queue) bool {
 
 // keyOf returns the part of a binding that its exchange compares with a message.
 func keyOf(from *node, b client.Binding) string {
+	if from.isSNSTopic() { // a binding of another protocol gets all messages
+		return ""
+	}
 	if e, ok := from.info.(*client.ExchangeInfo); ok {
 		switch e.Type {
 		case client.ExchangeFanout:

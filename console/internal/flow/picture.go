@@ -287,6 +287,9 @@ func (d *drawing) hub(b *Box, n *node) {
 func (n *node) note() string {
 	switch x := n.info.(type) {
 	case *client.ExchangeInfo:
+		if status.IsSNSTopic(x) {
+			return "SNS topic"
+		}
 		return strings.TrimPrefix(x.Type.String(), "x-") + " exchange"
 	case *program:
 		return x.note()

@@ -244,6 +244,9 @@ func (g *graph) addPublisher(from *node, u client.Use, feeders map[*edge][]*edge
 	}
 	binding := g.edges[ends{hub, to, route}]
 	e.through = append(e.through, hub.name)
+	if hub.isSNSTopic() { // the keys of its messages are those of subscriptions, so show the binding's filter
+		u.Keys, u.MoreKeys = nil, true
+	}
 	switch {
 	case binding == nil: // its messages pass further exchanges
 		e.keys = append(e.keys, u.Keys...)
