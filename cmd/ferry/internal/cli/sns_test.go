@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+)
+
+const eventsARN = "arn:aws:sns:us-east-1:123456789012:events"
+
+type snsRig struct {
+	t *testing.T
+	*doortest.Node
+}
+
+func (x snsRig) ok(lines ...string) (out string) {
+	x.t.Helper()
+	for _, line := range lines {
+		r := ferry(x.t, map[string]string{urlVariable: x.NativeURL}, "", strings.Fields(line)...)
+		require.Equal(x.t, ExitOK, r.code, "%s: %s", line, r.err)
+		out = r.out
+	}
+	return out
+}
+
+func (x snsRig) publish(kind string) (messageID string) {
+	return x.SNS("Publish", "TopicArn", eventsARN, "Message", `{"kind": "`+kind+`"}`)
+}
+
+// newSNSRig returns a node with the topic events. The queue audit gets envelopes, and paid the raw messages of its kind.
+func newSNSRig(t *testing.T) snsRig {
+	x := snsRig{t, doortest.Start(t)}
+	x.ok("queue create audit", "queue create paid")
+	x.SNS("CreateTopic", "Name", "events")
+	x.SNS("TagResource", "ResourceArn", eventsARN, "Tags.member.1.Key", "team", "Tags.member.1.Value", "shop")
+	x.Subscribe(eventsARN, "audit")
+	x.Subscribe(eventsARN, "paid", "RawMessageDelivery", "true", "FilterPolicyScope", "MessageBody", "FilterPolicy", `{"kind": ["paid"]}`)
+	return x
+}
+
+func TestTraceFindsTheCopiesOfAnSNSMessage(t *testing.T) {
+	t.Parallel()
+	x := newSNSRig(t)
+	const lookalike = "00000007-1c2d-4e3f-8a9b-0c1d2e3f4a5b" // one of 65,536 begins like an ID of a shard
+	for _, queue := range []string{"audit", "paid"} {
+		_, err := x.Conn.Publish(t.Context(), queue, client.Message{CorrelationID: lookalike})
+		require.NoError(t, err)
+	}
+	for _, shard := range []string{"", "other"} {
+		if shard != "" {
+			x.ok("shard create " + shard)
+		}
+		for _, id := range []string{x.publish("paid"), lookalike} {
+			for _, queue := range []string{"audit", "paid"} {
+				require.Regexp(t, "published +"+queue, x.ok("trace "+id))
+				require.Contains(t, x.ok("trace --all-queues "+id), "is ready in "+queue)
+			}
+			require.Contains(t, x.ok("trace -o json "+id), `{"id":"`+id+`"`)
+		}
+	}
+}
+
+func TestARestoreKeepsSNSTopics(t *testing.T) {
+	t.Parallel()
+	old, file := newSNSRig(t), filepath.Join(t.TempDir(), "backup")
+	old.publish("paid")
+	exported := old.ok("backup create "+file, "export")
+	for _, flags := range []string{"", " --queues *"} {
+		x := snsRig{t, doortest.Start(t)}
+		require.Equal(t, exported, x.ok("backup restore "+file+flags, "export"))
+		x.publish("paid")
+		x.publish("sent")
+		require.Contains(t, x.ok("queue show audit -o json"), `"ready":3,`)
+		require.Contains(t, x.ok("queue show paid -o json"), `"ready":2,`)
+	}
+}
