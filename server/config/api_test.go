@@ -35,3 +35,12 @@ func TestAnAPIForOtherMachinesIsOffLoopback(t *testing.T) {
 	c.API = "0.0.0.0:7703"
 	require.True(t, c.OffLoopback())
 }
+
+func TestTheAWSAccountHas12Digits(t *testing.T) {
+	c := Default()
+	c.Node, c.API, c.AWSAccount = "n1", "127.0.0.1:7703", "000000000000"
+	require.NoError(t, c.Validate())
+	for _, c.AWSAccount = range []string{"0", "0000000000000", "00000x000000"} {
+		require.ErrorContains(t, c.Validate(), "--aws-account: want 12 digits")
+	}
+}
