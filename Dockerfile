@@ -28,7 +28,7 @@ ENV PATH=/:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/lib
     FERRY_GOSSIP=0.0.0.0:7701 \
     FERRY_HTTP=0.0.0.0:7702
 VOLUME /data
-EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704 5672 15672 9324 9325
+EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704 5672 15672 9324 9325 4566
 HEALTHCHECK --interval=2s --timeout=3s --start-period=20s --retries=5 CMD ["/usr/libexec/ferry/health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/ferry"]

@@ -170,15 +170,20 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	}
 	if a.env("FERRY_API", "") == "" && !given.Changed("port") {
 		c.Dev.API = []string{":15672", ":9324"}
-		if isSpare(c, elasticMQConsole) {
-			c.Dev.API = append(c.Dev.API, elasticMQConsole)
+		for _, port := range []string{elasticMQConsole, localStackPort} {
+			if isSpare(c, port) {
+				c.Dev.API = append(c.Dev.API, port)
+			}
 		}
 	}
 	return c, nil
 }
 
-// elasticMQConsole is the port of ElasticMQ's web page. 0.4.0 left it free, so it may have another use.
-const elasticMQConsole = ":9325"
+// Earlier releases left these ports free, so they may have another use.
+const (
+	elasticMQConsole = ":9325" // ElasticMQ's web page
+	localStackPort   = ":4566"
+)
 
 // isSpare reports whether neither a setting nor another program has a port, such as ":9325".
 func isSpare(c *config.Config, port string) bool {

@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -41,6 +42,17 @@ func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
 	all, err = settingsOfDev(imageEnv(t, "RABBITMQ_DEFAULT_USER", "shop"), devPort)
 	require.NoError(t, err)
 	require.ErrorContains(t, all[0].Founding.Unused, `"shop" has no password`)
+}
+
+func TestAContainerHasThePortAndTheAccountOfLocalStack(t *testing.T) {
+	all, err := settingsOfDev(imageEnv(t, "FERRY_AWS_ACCOUNT", "000000000000"), devPort)
+	require.NoError(t, err)
+	require.Equal(t, "000000000000", all[0].AWSAccount)
+	require.Equal(t, isSpare(all[0], ":4566"), slices.Contains(all[0].Dev.API, ":4566"))
+
+	all, err = settingsOfDev(imageEnv(t, httpVariable, ":4566"), devPort)
+	require.NoError(t, err)
+	require.NotContains(t, all[0].Dev.API, ":4566")
 }
 
 func TestThreeNodesOfDevStayOnLoopback(t *testing.T) {
