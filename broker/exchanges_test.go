@@ -21,7 +21,11 @@ func exchangeRightsRows() []rightsRow {
 		return rightsRow{op, needs, func(s *rightsScene) payload {
 			s.root.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: s.root.header(), Name: "t"})
 			s.root.ok(transport.OpBind, transport.Bind{OpHeader: s.root.header(), Binding: bound})
-			return body(s.h())
+			m := body(s.h())
+			if q, _ := m.(transport.Query); op == transport.OpExchangeRelabel || q.Kind == transport.QueryKeys {
+				s.g.raise(command.VersionSNS)
+			}
+			return m
 		}}
 	}
 	query := func(needs, kind, name string) rightsRow {
