@@ -104,7 +104,7 @@ func (a *app) benchDoors() *cobra.Command {
 	var o suite.Options
 	c := &cobra.Command{
 		Use:   "doors",
-		Short: "Start three nodes here, compare HTTP and SQS with the Go client, and measure idle long polls",
+		Short: "Start three nodes here, compare HTTP, SQS and SNS with the Go client, and measure idle long polls",
 	}
 	c.Flags().IntVar(&o.Connections, "connections", 8, "of which each publishes, takes and acks batches of 10 in turn")
 	return a.figures(c, &o, suite.Doors)

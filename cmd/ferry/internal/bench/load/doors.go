@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,11 +22,14 @@ const (
 	ByClient = "take" // the Go client
 	ByHTTP   = "http"
 	BySQS    = "sqs" // in the JSON form, without a signature
+	BySNS    = "sns" // publishes to a topic, and takes by SQS from each of its queues
 )
 
 const (
 	// BatchSize is the number of messages in a request of RunBatches: the most that SQS allows.
 	BatchSize = 10
+	// Subscribers is the number of queues that get a copy of each message with BySNS.
+	Subscribers = 3
 	// batchWait is the wait of a take whose messages another connection has got.
 	batchWait = time.Second
 )
@@ -37,47 +42,66 @@ type batcher interface {
 }
 
 // RunBatches lets each connection publish a batch, take a batch and ack it, one request after the
-// other, on a new queue. It counts the acked messages. api is the URL of a node's --api.
+// other, on new queues. It counts the acked messages. api is the URL of a node's --api.
 func RunBatches(ctx context.Context, o Options, way, api string) (r Result, err error) {
 	if err := o.Validate(); err != nil {
 		return r, err
 	}
 	o = o.withDefaults()
 	r = Result{Workload: way, Size: o.Size, Connections: o.Connections, Seconds: o.Duration.Seconds()}
+	measure := func(connections []publisher) error {
+		m := newMeter(o, time.Now())
+		var work []func() error
+		for _, p := range connections {
+			work = append(work, func() error { return p.cycle(ctx, m) })
+		}
+		err := together(work...)
+		r.Messages, r.Total = m.counted.Load(), m.total.Load()
+		r.PerSecond = float64(r.Messages) / r.Seconds
+		return err
+	}
+	if way == BySNS {
+		err = withTopic(ctx, o, api, measure)
+		return r, err
+	}
 	err = withQueue(ctx, o, func(_ *client.Conn, queue string) error {
 		all, closeBatchers, err := openBatchers(ctx, o, way, api, queue)
 		defer closeBatchers()
 		if err != nil {
 			return err
 		}
-		m := newMeter(o, time.Now())
-		var work []func() error
+		var connections []publisher
 		for _, b := range all {
-			work = append(work, func() error { return cycle(ctx, b, m) })
+			connections = append(connections, publisher{b.publish, []batcher{b}})
 		}
-		err = together(work...)
-		r.Messages, r.Total = m.counted.Load(), m.total.Load()
-		r.PerSecond = float64(r.Messages) / r.Seconds
-		return err
+		return measure(connections)
 	})
 	return r, err
 }
 
-func cycle(ctx context.Context, b batcher, m *meter) error {
+// publisher is one connection, with the queues that its batches reach.
+type publisher struct {
+	publish func(context.Context) error
+	queues  []batcher
+}
+
+func (p publisher) cycle(ctx context.Context, m *meter) error {
 	for m.next() {
-		if err := b.publish(ctx); err != nil {
+		if err := p.publish(ctx); err != nil {
 			return err
 		}
-		handles, err := b.take(ctx)
-		if err == nil && len(handles) > 0 {
-			err = b.ack(ctx, handles)
-		}
-		if err != nil {
-			return err
-		}
-		now := time.Now()
-		for range handles {
-			m.done(now)
+		for _, b := range p.queues {
+			handles, err := b.take(ctx)
+			if err == nil && len(handles) > 0 {
+				err = b.ack(ctx, handles)
+			}
+			if err != nil {
+				return err
+			}
+			now := time.Now()
+			for range handles {
+				m.done(now)
+			}
 		}
 	}
 	return nil
@@ -145,7 +169,7 @@ func newWeb(connections int, timeout time.Duration) web {
 	return web{&http.Client{Timeout: timeout, Transport: &http.Transport{MaxIdleConnsPerHost: connections, DisableCompression: true}}}
 }
 
-// post sends a request and decodes its answer.
+// post sends a request and decodes its answer, which is XML or JSON.
 func (w web) post(ctx context.Context, url string, header http.Header, body []byte, answer any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
@@ -165,6 +189,9 @@ func (w web) post(ctx context.Context, url string, header http.Header, body []by
 	}
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s: %s", url, response.Status, bytes.TrimSpace(text))
+	}
+	if bytes.HasPrefix(text, []byte("<")) {
+		return xml.Unmarshal(text, answer)
 	}
 	return json.Unmarshal(text, answer)
 }
@@ -270,4 +297,52 @@ func (b sqsBatcher) call(ctx context.Context, action string, body []byte) (handl
 		handles = append(handles, m.ReceiptHandle)
 	}
 	return handles, err
+}
+
+// withTopic runs f with publishers to a new SNS topic, whose queues have raw subscriptions. It deletes them afterwards.
+func withTopic(ctx context.Context, o Options, api string, f func([]publisher) error) (err error) {
+	conns, err := dial(ctx, o, 1)
+	defer closeAll(conns)
+	if err != nil {
+		return err
+	}
+	w, name := newWeb(o.Connections, o.Timeout+batchWait), randomName()
+	defer w.CloseIdleConnections()
+	if err := w.sns(ctx, api, "CreateTopic&Name="+name); err != nil {
+		return err
+	}
+	topic := "&TopicArn=arn:aws:sns:us-east-1:123456789012:" + name
+	defer func() { err = errors.Join(err, w.sns(context.WithoutCancel(ctx), api, "DeleteTopic"+topic)) }()
+
+	batch, body := "PublishBatch"+topic, strings.Repeat("x", o.Size)
+	for i := range BatchSize {
+		batch += fmt.Sprintf("&%[1]s.%[2]d.Id=%[2]d&%[1]s.%[2]d.Message=%[3]s", "PublishBatchRequestEntries.member", i+1, body)
+	}
+	p := publisher{publish: func(ctx context.Context) error { return w.sns(ctx, api, batch) }}
+	for range Subscribers {
+		var queue string
+		if queue, err = newQueue(ctx, conns[0]); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, deleteQueue(ctx, conns[0], queue, o.Timeout)) }()
+		if err = w.sns(ctx, api, "Subscribe"+topic+"&Protocol=sqs&Endpoint=arn:aws:sqs:us-east-1:123456789012:"+queue+
+			"&Attributes.entry.1.key=RawMessageDelivery&Attributes.entry.1.value=true"); err != nil {
+			return err
+		}
+		p.queues = append(p.queues, newSQSBatcher(w, api, queue, body))
+	}
+	return f(slices.Repeat([]publisher{p}, o.Connections))
+}
+
+// sns calls an action, which its parameters follow. It also returns the error of an entry.
+func (w web) sns(ctx context.Context, api, action string) error {
+	var answer struct {
+		Failed []string `xml:"PublishBatchResult>Failed>member>Message"`
+	}
+	header := http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}
+	err := w.post(ctx, api+"/", header, []byte("Version=2010-03-31&Action="+action), &answer)
+	if len(answer.Failed) > 0 {
+		return fmt.Errorf("PublishBatch: %s", answer.Failed[0])
+	}
+	return err
 }

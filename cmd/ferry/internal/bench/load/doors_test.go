@@ -24,10 +24,10 @@ func TestWorkloadsOfTheDoors(t *testing.T) {
 		}
 		return all, polled
 	}
-	for _, way := range []string{ByClient, ByHTTP, BySQS} {
+	for way, copies := range map[string]int{ByClient: 1, ByHTTP: 1, BySQS: 1, BySNS: Subscribers} {
 		r, err := RunBatches(t.Context(), o, way, node.URL)
 		require.NoError(t, err, way)
-		assert.EqualValues(t, 3*BatchSize, r.Total, way)
+		assert.EqualValues(t, 3*BatchSize*copies, r.Total, way)
 	}
 
 	var polled []int

@@ -27,8 +27,8 @@ type doors struct {
 	apis []string // of each node
 }
 
-// Doors compares HTTP and SQS with client.Take, and measures what idle long polls cost. Like Run it
-// returns the figures by name.
+// Doors compares HTTP, SQS and SNS with client.Take, and measures what idle long polls cost. Like Run
+// it returns the figures by name.
 func Doors(ctx context.Context, o Options) (map[string]float64, error) {
 	figures := map[string]float64{}
 	return figures, inDir(o.withDefaults(), func(o Options) error { return measureDoors(ctx, o, figures) })
@@ -55,10 +55,10 @@ func measureDoors(ctx context.Context, o Options, figures map[string]float64) (e
 	})
 }
 
-// batches measures the three ways in turns, because the speed of a machine varies, and keeps the
+// batches measures the ways in turns, because the speed of a machine varies, and keeps the
 // median of each. The Go client follows the leader, so the doors are those of the leader too.
 func (d *doors) batches(ctx context.Context) error {
-	ways := []string{load.ByClient, load.ByHTTP, load.BySQS}
+	ways := []string{load.ByClient, load.ByHTTP, load.BySQS, load.BySNS}
 	rates := map[string][]float64{}
 	o := load.Options{URL: d.ferry.URL(0), Connections: d.o.Connections, Duration: d.o.Duration}
 	for range doorRounds {
@@ -81,8 +81,12 @@ func (d *doors) batches(ctx context.Context) error {
 		if way != load.ByClient {
 			d.set("ratio_batches_"+way, ratio)
 		}
-		d.o.Say("%-4s batches of %d, %s: %.0f/s published, taken and acked; ratio to client.Take %.2f",
-			way, load.BatchSize, api.Count(d.o.Connections, "connection"), median(way), ratio)
+		counted := "published, taken and acked"
+		if way == load.BySNS {
+			counted = fmt.Sprintf("copies taken and acked, %d of each published message", load.Subscribers)
+		}
+		d.o.Say("%-4s batches of %d, %s: %.0f/s %s; ratio to client.Take %.2f",
+			way, load.BatchSize, api.Count(d.o.Connections, "connection"), median(way), counted, ratio)
 	}
 	return nil
 }
