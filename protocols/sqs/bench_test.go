@@ -1,3 +1,5 @@
+//go:build unix
+
 package sqs_test
 
 import (
@@ -5,11 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -114,7 +119,11 @@ func (f formText) postBatch(node *doortest.Node, queue, action, name string, val
 }
 
 func (f formText) post(node *doortest.Node, queue, action, body string) ([]byte, error) {
-	r, _ := http.NewRequest(http.MethodPost, node.URL+"/123456789012/"+queue, strings.NewReader(body))
+	address := node.URL
+	if queue != "" {
+		address += "/123456789012/" + queue
+	}
+	r, _ := http.NewRequest(http.MethodPost, address, strings.NewReader(body))
 	if f.json {
 		r.Header.Set("X-Amz-Target", "AmazonSQS."+action)
 	}
@@ -128,4 +137,96 @@ func (f formText) post(node *doortest.Node, queue, action, body string) ([]byte,
 		return nil, fmt.Errorf("%s: %s", action, answer)
 	}
 	return answer, err
+}
+
+// BenchmarkPublish compares Publish with SendMessage, one request at a time, each on a new node. cpu-ns/op is the
+// CPU time of the process, which has the node and its client.
+func BenchmarkPublish(b *testing.B) {
+	b.Run("SendMessage", func(b *testing.B) {
+		node, queue := doortest.Start(b), newName()
+		require.NoError(b, node.Conn.CreateQueue(b.Context(), queue, client.QueueSettings{Fair: true}))
+		measure(b, node, []string{queue}, func() error {
+			_, err := jsonText.post(node, queue, "SendMessage", `{"MessageBody":"`+benchBody+`"}`)
+			return err
+		})
+	})
+	raw := func(int) []string { return []string{"RawMessageDelivery", "true"} }
+	filtered := func(i int) []string { return append(raw(i), "FilterPolicy", fmt.Sprintf(`{"shop":["%d"]}`, i)) }
+	for _, way := range []struct {
+		name            string
+		queues, reached int
+		attributes      func(i int) []string // of the subscription of each queue
+		message         []string
+	}{
+		{"ThreeQueues", 3, 3, raw, nil},
+		{"ThreeQueuesInEnvelopes", 3, 3, func(int) []string { return nil }, nil},
+		{"OneOf100Filters", 100, 1, filtered, typed(1, "shop", "String", "0")},
+		{"OneOf1000Filters", 1000, 1, filtered, typed(1, "shop", "String", "0")},
+	} {
+		b.Run(way.name, func(b *testing.B) {
+			node, name := doortest.Start(b), newName()
+			topic, queues := "arn:aws:sns:eu-west-1:123456789012:"+name, make([]string, way.queues)
+			require.NoError(b, snsRequest(node, "CreateTopic", "Name", name)())
+			for i := range queues {
+				queues[i] = newName()
+				require.NoError(b, node.Conn.CreateQueue(b.Context(), queues[i], client.QueueSettings{Fair: true}))
+				require.NoError(b, snsRequest(node, "Subscribe", subscription(topic, queues[i], way.attributes(i)...)...)())
+			}
+			measure(b, node, queues[:way.reached], snsRequest(node, "Publish", append(way.message, "TopicArn", topic, "Message", benchBody)...))
+		})
+	}
+}
+
+// snsRequest encodes names and values that take turns, and returns a function that sends them.
+func snsRequest(node *doortest.Node, action string, parameters ...string) func() error {
+	body := "Version=2010-03-31&Action=" + action
+	for pair := range slices.Chunk(parameters, 2) {
+		body += "&" + pair[0] + "=" + url.QueryEscape(pair[1])
+	}
+	return func() error {
+		_, err := queryText.post(node, "", action, body)
+		return err
+	}
+}
+
+// measure repeats send and reports its CPU time. It checks that each message has reached the queues.
+func measure(b *testing.B, node *doortest.Node, queues []string, send func() error) {
+	cpuTime := func() int64 {
+		var usage syscall.Rusage
+		require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+		return usage.Utime.Nano() + usage.Stime.Nano()
+	}
+	before := cpuTime()
+	for b.Loop() {
+		require.NoError(b, send())
+	}
+	b.ReportMetric(float64(cpuTime()-before)/float64(b.N), "cpu-ns/op")
+	for _, queue := range queues {
+		q, err := node.Conn.Queue(b.Context(), queue)
+		require.NoError(b, err)
+		require.EqualValues(b, b.N, q.Ready)
+	}
+}
+
+func TestAPublishToThreeQueuesTakesOneCommit(t *testing.T) {
+	t.Parallel()
+	c := &caller{T: t, node: doortest.Start(t)}
+	topic, wrapped, marks := c.topic(), c.queue(), c.queue()
+	c.subscribe(topic, wrapped)
+	queues := []string{wrapped, c.subscriber(topic), c.subscriber(topic)}
+	logIndex := func() uint64 {
+		receipt, err := c.node.Conn.Publish(t.Context(), marks, client.Message{})
+		require.NoError(t, err)
+		return receipt.ID.Index
+	}
+	var commits []uint64
+	for range 5 { // the node may write an entry of its own in between
+		before := logIndex()
+		c.publish(topic, "x")
+		commits = append(commits, logIndex()-before-1)
+	}
+	assert.EqualValues(t, 1, slices.Min(commits), "%v", commits)
+	for _, queue := range queues {
+		assert.Equal(t, "5 0 0", c.counts(queue))
+	}
 }
