@@ -199,7 +199,7 @@ test-upgrade-compatibility: build $(PROGRAMS)
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@
 
-jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP and SQS clients (root)
+jepsen: build $(OLD) ## break real clusters in 29 ways, under native, AMQP, SQS and SNS clients (root)
 	bin/ferry jepsen run --set protocols --old-ferry $(OLD) --seed $(SEED) --budget 30m --dir build/jepsen
 
 jepsen-features: build $(OLD) ## the same faults with the workloads of features, such as retries, topics and schedules (root)

@@ -74,7 +74,7 @@ func TestEveryNemesisMeetsAMQPAndSQS(t *testing.T) {
 	require.Len(t, o.plans(), len(NemesisNames()))
 	for _, p := range o.plans() {
 		require.False(t, p.spare)
-		require.Equal(t, append(namesOf(workload.Core()), "amqp-work", "sqs"), namesOf(o.loadsOf(p)))
+		require.Equal(t, append(namesOf(workload.Core()), "amqp-work", "sqs", "sns"), namesOf(o.loadsOf(p)))
 		require.Equal(t, defaultTimes[workload.SetCore], o.of(p).Time)
 	}
 }
@@ -106,6 +106,8 @@ func TestUpgradesHaveTheWorkloadsThatTheOldProgramSupports(t *testing.T) {
 		}
 	}
 	o.Workloads = []string{"amqp-work", "schedules", "unique-jobs"}
+	require.Len(t, o.plans(), 1)
+	o.Old, o.Set, o.Workloads = "", "protocols", []string{"sns"}
 	require.Len(t, o.plans(), 1)
 }
 

@@ -308,7 +308,11 @@ func (o Options) loadsOf(p plan) []workload.Workload {
 	if p.nemesis.old && o.oldLacksVersion3() {
 		return slices.DeleteFunc(o.loads(p.set), workload.NeedsVersion3)
 	}
-	return o.loads(p.set)
+	loads := o.loads(p.set)
+	if p.nemesis.old && slices.Equal(namesOf(loads), []string{new(workload.SNS).Name()}) {
+		return nil // an upgrade waits for traffic, and the old program may have no SNS
+	}
+	return loads
 }
 
 // oldLacksVersion3 reports whether Old is older than machine version 3, which came with the flag --amqp.

@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/jepsen/history"
@@ -11,11 +12,17 @@ import (
 // CodeNotSent is the code of an SQS request for which the client got no connection.
 const CodeNotSent = "not_sent"
 
-// CodeUnknown is the code of an SQS request whose outcome the node does not know.
-const CodeUnknown = "InternalFailure"
+// Unsupported is the event that the cluster is too old for a workload, which then has no floors.
+const Unsupported history.Kind = "unsupported"
 
-// sqsTransient has the codes that a fault explains. A node with a wrong clock finds signatures expired.
-var sqsTransient = []string{CodeNotSent, "RequestThrottled", "ServiceUnavailable", CodeUnknown, "RequestExpired"}
+// MeansUnknown reports whether a code of SQS or SNS says that the node does not know the outcome.
+func MeansUnknown(code string) bool { return code == "InternalFailure" || code == "InternalError" }
+
+// snsThrottled is the code of a publish that a limit has refused.
+const snsThrottled = "Throttling"
+
+// sqsTransient has the codes of refusals that a fault explains. A node with a wrong clock finds signatures expired.
+var sqsTransient = []string{CodeNotSent, "RequestThrottled", snsThrottled, "ServiceUnavailable", "RequestExpired"}
 
 // sqsOutdated has the codes for a receipt handle whose visibility timeout has ended.
 var sqsOutdated = []string{"InvalidParameterValue", "MessageNotInflight", "ReceiptHandleIsInvalid"}
@@ -40,11 +47,12 @@ const (
 //	Extend              the change of a delivery's visibility timeout to Value; at most one, before the Ack
 //	Ack                 the deletion of a delivery
 //
-// Times in Value are milliseconds.
+// Times in Value are milliseconds. A publish to an SNS topic counts as a send to each of its queues.
 type SQS struct {
 	Workload    string
 	Queues      []SQSQueue
-	MaxReceives int // of the redrive policies
+	Full        string // begins the names of further subscribers, which are always full
+	MaxReceives int    // of the redrive policies
 	Floors      SQSFloors
 }
 
@@ -52,6 +60,8 @@ type SQS struct {
 type SQSQueue struct {
 	Name, Dead string
 	FIFO       bool
+	Topic      string // of SNS, from which it gets its messages; "": none
+	Envelope   bool   // its subscription has no raw delivery
 }
 
 // SQSFloors is how much each queue must have.
@@ -60,6 +70,7 @@ type SQSFloors struct {
 	Healed      int64 // messages that were confirmed after the healing
 	Changes     int64 // of visibility timeouts
 	DeadLetters int64
+	Refused     int64 // publishes, because of a full subscriber
 }
 
 func (SQS) Name() string { return "sqs" }
@@ -71,6 +82,8 @@ type sqsMessage struct {
 	confirm    *history.Op    // the first send that succeeded
 	live, dead []*sqsDelivery // from the queue and from its dead-letter queue, by receive count
 }
+
+func (m *sqsMessage) received() bool { return len(m.live)+len(m.dead) > 0 }
 
 // sqsDelivery is a delivery with the requests that belong to it.
 type sqsDelivery struct {
@@ -128,9 +141,13 @@ type sqsCheck struct {
 // Check compares each message with the receives that got nothing, of which there are few.
 func (c SQS) Check(run *history.Run) Verdict {
 	v, confirmed := NewVerdict(c.Name(), c.Workload), int64(0)
+	if slices.ContainsFunc(pick(run, c.Workload, nil), func(o *history.Op) bool { return o.Kind == Unsupported }) {
+		c.Floors, v.Notes["cluster too old"] = SQSFloors{}, 1
+	}
+	firsts := map[string]*sqsCheck{} // the first queue of each topic
 	for _, q := range c.Queues {
 		x := &sqsCheck{SQS: c, queue: q, run: run, v: v, byKey: map[history.Key]*sqsMessage{}}
-		ops := pick(run, c.Workload, []string{q.Name, q.Dead})
+		ops := pick(run, c.Workload, []string{q.Name, q.Dead, q.Topic})
 		x.read(ops)
 		x.checkRequests(ops)
 		for _, m := range x.messages {
@@ -143,7 +160,15 @@ func (c SQS) Check(run *history.Run) Verdict {
 				x.checkPolls(m)
 			}
 		}
-		confirmed += x.seen.Confirmed
+		if first := firsts[q.Topic]; first != nil {
+			x.checkHalves(first)
+		} else {
+			confirmed += x.seen.Confirmed
+			if q.Topic != "" {
+				firsts[q.Topic] = x
+				v.Saw("refused by "+q.Topic, x.seen.Refused, c.Floors.Refused)
+			}
+		}
 		v.Saw("confirmed by "+q.Name, x.seen.Confirmed, c.Floors.Confirmed)
 		v.Saw("confirmed after healing by "+q.Name, x.seen.Healed, c.Floors.Healed)
 		v.Saw("changes of visibility in "+q.Name, x.seen.Changes, c.Floors.Changes)
@@ -213,14 +238,16 @@ func (x *sqsCheck) checkRequests(ops []*history.Op) {
 		}
 	}
 	for _, o := range ops {
-		if o.Code == CodeUnknown {
+		if MeansUnknown(o.Code) {
 			x.v.Notes["answered as unknown"]++
 		}
 		settles := o.Kind == history.Ack || o.Kind == history.Extend
 		switch {
 		case o.Code == "" || o.Kind == history.Read: // reads are those of the native client that watches the drain
 		case settles && slices.Contains(sqsOutdated, o.Code): // see checkDeliveries
-		case !slices.Contains(sqsTransient, o.Code):
+		case o.Code == snsThrottled && x.Full != "" && strings.Contains(o.Error, x.Full):
+			x.seen.Refused++
+		case !slices.Contains(sqsTransient, o.Code) && !MeansUnknown(o.Code):
 			x.v.Add(KindOutcome, o.Call, "an SDK would not repeat it: %s: %s", o, o.Error)
 		case o.Call > x.run.Healed+sqsRecovery:
 			x.v.Add(KindFailing, o.Call, "long after the healing: %s: %s", o, o.Error)
@@ -237,7 +264,7 @@ func (x *sqsCheck) checkRequests(ops []*history.Op) {
 	}
 }
 
-// checkSends checks that a message arrives if it was confirmed, only if it was sent, and under one ID.
+// checkSends checks that a message arrives if it was confirmed, and only if it was sent.
 func (x *sqsCheck) checkSends(m *sqsMessage) {
 	all := slices.Concat(m.live, m.dead)
 	switch {
@@ -248,6 +275,11 @@ func (x *sqsCheck) checkSends(m *sqsMessage) {
 	case len(all) == 0 && m.confirm != nil && x.run.Drained != 0:
 		x.v.Add(KindLost, m.confirm.Return, "never received: %s", m.confirm)
 	}
+	if x.queue.Topic != "" {
+		x.checkCopy(m, all)
+	} else if m.confirm != nil {
+		x.checkID(m, all)
+	}
 	if m.confirm == nil {
 		x.v.Notes["unconfirmed"]++
 		return
@@ -257,6 +289,10 @@ func (x *sqsCheck) checkSends(m *sqsMessage) {
 		x.seen.Healed++
 	}
 	x.v.Notes["repeated sends"] += int64(len(m.sends) - 1)
+}
+
+// checkID checks that all sends and deliveries of a confirmed message have one ID.
+func (x *sqsCheck) checkID(m *sqsMessage, all []*sqsDelivery) {
 	for _, o := range m.sends {
 		if o.Outcome == history.OK && o.MessageID != m.confirm.MessageID {
 			x.v.Add(KindDoubled, o.Call, "one deduplication ID got two message IDs: %s, and %s", m.confirm, o)
@@ -265,6 +301,29 @@ func (x *sqsCheck) checkSends(m *sqsMessage) {
 	for _, d := range all {
 		if d.MessageID != m.confirm.MessageID {
 			x.v.Add(KindIdentity, d.Call, "sent as %s, and received as %s: %s", m.confirm.MessageID, d.MessageID, d.Op)
+		}
+	}
+}
+
+// checkCopy checks that a queue has stored a message of its topic once, and from the first publish that was not
+// refused. Each publish gets a new MessageId, which only the envelope has.
+func (x *sqsCheck) checkCopy(m *sqsMessage, all []*sqsDelivery) {
+	first := slices.IndexFunc(m.sends, mayHaveEffect)
+	for _, d := range all {
+		switch {
+		case d.MessageID != all[0].MessageID:
+			x.v.Add(KindDoubled, d.Call, "stored as %s and as %s: %s", all[0].MessageID, d.MessageID, d.Op)
+		case x.queue.Envelope && first >= 0 && m.sends[first] == m.confirm && d.Envelope != m.confirm.MessageID:
+			x.v.Add(KindIdentity, d.Call, "published as %s, and received as %s: %s", m.confirm.MessageID, d.Envelope, d.Op)
+		}
+	}
+}
+
+// checkHalves checks that an unconfirmed message is in both queues of a topic, or in neither.
+func (x *sqsCheck) checkHalves(other *sqsCheck) {
+	for _, m := range x.messages {
+		if m.confirm == nil && len(m.sends) > 0 && x.run.Drained != 0 && m.received() != other.byKey[m.key].received() {
+			x.v.Add(KindHalf, m.sends[0].Call, "in only one of %s and %s: %s", other.queue.Name, x.queue.Name, m.sends[0])
 		}
 	}
 }
@@ -328,7 +387,7 @@ func (x *sqsCheck) checkGroup(m *sqsMessage) {
 		if earlier == nil {
 			return
 		}
-		if m.confirm != nil && earlier.confirm != nil && m.confirm.Value <= earlier.confirm.Value {
+		if x.numbered(m) && x.numbered(earlier) && m.confirm.Value <= earlier.confirm.Value {
 			x.v.Add(KindIDs, m.confirm.Call, "the sequence number does not rise: %s, after %s", m.confirm, earlier.confirm)
 		}
 		if len(earlier.live) == 0 {
@@ -342,6 +401,11 @@ func (x *sqsCheck) checkGroup(m *sqsMessage) {
 			}
 		}
 	}
+}
+
+// numbered reports whether the confirmation of a message must have its sequence number. SNS may give none to a repeat.
+func (x *sqsCheck) numbered(m *sqsMessage) bool {
+	return m.confirm != nil && (x.queue.Topic == "" || m.confirm.Value != 0 || m.confirm.Kind == history.Publish)
 }
 
 // checkPolls checks that no long poll stays empty while a message of a standard queue is visible.

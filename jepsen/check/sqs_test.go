@@ -169,3 +169,68 @@ func TestSQSFindsEachBrokenPromise(t *testing.T) {
 		requireKinds(t, checker.Check(run), KindVacuous)
 	}
 }
+
+// in makes the next operations those of another queue or topic.
+func (s *sqsStory) in(queue string) *sqsStory {
+	s.queue = queue
+	return s
+}
+
+// unwrap receives and deletes messages in the queue with envelopes.
+func (s *sqsStory) unwrap(seqs ...uint64) *sqsStory {
+	from := len(s.run.Ops)
+	s.in("envelope").work(seqs...)
+	for i := from; i < len(s.run.Ops); i++ {
+		s.run.Ops[i].Envelope = s.run.Ops[i].Key.String()
+	}
+	return s
+}
+
+func TestSNSFindsEachBrokenPromise(t *testing.T) {
+	checker := SQS{Workload: "sqs", MaxReceives: 2, Full: "full", Queues: []SQSQueue{
+		{Name: "raw", Dead: "dead-raw", Topic: "t", FIFO: true},
+		{Name: "envelope", Dead: "dead-envelope", Topic: "t", FIFO: true, Envelope: true},
+	}}
+	topic := func(seqs ...uint64) *sqsStory {
+		return (&sqsStory{run: history.Run{Drained: 1}, queue: "t", counts: map[uint64]int{}}).send(seqs...)
+	}
+	both := func(s *sqsStory, seqs ...uint64) *sqsStory { return s.in("raw").work(seqs...).unwrap(seqs...) }
+	otherID := func(o *history.Op) { o.MessageID = "other" }
+	repeat := func(o *history.Op) { o.Kind, o.MessageID, o.Value = Republish, "other", 0 }
+	full := func(o *history.Op) { o.Outcome, o.Code, o.Error = history.Fail, snsThrottled, "the queue full is full" }
+
+	for name, s := range map[string]*sqsStory{
+		"in both":                     both(topic(1, 2), 1, 2),
+		"the queue has its own ID":    topic(1).in("raw").get(1).but(otherID).delete(1).unwrap(1),
+		"unconfirmed":                 both(topic(1).unanswered().send(2).unanswered(), 2),
+		"repeated":                    both(topic(1, 1).but(repeat), 1),
+		"only the repeat is answered": both(topic(1, 2).unanswered().send(2).but(repeat), 1, 2),
+		"full without a fault":        topic().wait(9).send(1).but(full),
+		"outcome unknown in a fault":  both(topic(1).refused("InternalError").unanswered().healed(), 1),
+	} {
+		t.Run(name, func(t *testing.T) { requireKinds(t, checker.Check(&s.run)) })
+	}
+
+	for name, c := range map[string]struct {
+		story *sqsStory
+		kind  string
+	}{
+		"no raw copy":               {topic(1).unwrap(1), KindLost},
+		"no envelope":               {topic(1).in("raw").work(1), KindLost},
+		"unconfirmed and only raw":  {topic(1).unanswered().in("raw").work(1), KindHalf},
+		"unconfirmed and not raw":   {topic(1).unanswered().unwrap(1), KindHalf},
+		"refused and stored":        {both(topic(1).but(full), 1), KindGhost},
+		"stored before its repeat":  {both(topic(1).but(full).send(1).but(repeat), 1), KindIdentity},
+		"stored twice":              {topic(1, 1).in("raw").fail(1).get(1).but(otherID).delete(1).unwrap(1), KindDoubled},
+		"overtaken in one queue":    {topic(1, 2).in("raw").work(1, 2).unwrap(2).unwrap(1), KindOrder},
+		"no sequence number":        {both(topic(1, 2).but(func(o *history.Op) { o.Value = 0 }), 1, 2), KindIDs},
+		"throttled without a cause": {topic().wait(9).send(1).refused(snsThrottled), KindFailing},
+	} {
+		t.Run(name, func(t *testing.T) { requireKinds(t, checker.Check(&c.story.run), c.kind) })
+	}
+
+	checker.Floors.Refused = 1
+	requireKinds(t, checker.Check(&topic(1).but(full).run))
+	requireKinds(t, checker.Check(&topic().run), KindVacuous)
+	requireKinds(t, checker.Check(&topic().add(history.Op{Kind: Unsupported}, 0).run))
+}

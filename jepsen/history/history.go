@@ -111,7 +111,8 @@ type Op struct {
 	Error  string `json:"error,omitempty"`
 	Node   string `json:"node,omitempty"` // that an AMQP client connects to
 
-	MessageID string `json:"message_id,omitempty"` // that an SQS client got
+	MessageID string `json:"message_id,omitempty"` // that an SQS or SNS client got
+	Envelope  string `json:"envelope,omitempty"`   // the MessageId in the envelope of a delivery from SNS
 
 	Job      string      `json:"job,omitempty"`     // the deduplication ID of a unique job
 	Replaced LogPosition `json:"replaced,omitzero"` // by a publish: the id of the job that was waiting

@@ -1,6 +1,8 @@
 package logcheck
 
 import (
+	"strings"
+
 	"github.com/ferrymq/ferrymq/internal/logs/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
@@ -17,6 +19,26 @@ func target(queue string, m *logjson.Messages, i int) string {
 		return "exchange " + m.Addresses[i].Exchange
 	}
 	return queue
+}
+
+// The log has only the first bytes of a body. In an envelope of SNS they end within its MessageId, before the key.
+const (
+	envelopeStart   = `{"Type":"Notification","MessageId":"`
+	envelopeIDBytes = 24
+)
+
+// shortID returns the part of a MessageId that the log has.
+func shortID(id string) string { return id[:min(len(id), envelopeIDBytes)] }
+
+// identify returns the key in a body of the log, and the target under which it may be stored once. A topic stores a
+// message both raw and in an envelope. The key of an envelope is known only if a client has received it.
+func (x *comparison) identify(to, body string) (message stored, ok bool) {
+	if id, wrapped := strings.CutPrefix(body, envelopeStart); wrapped {
+		key, ok := x.envelopes[shortID(id)]
+		return stored{"envelopes of " + to, key}, ok
+	}
+	key, err := history.ParseKey([]byte(body))
+	return stored{to, key}, err == nil
 }
 
 // deliveriesByKey compares the deliveries to such clients with the leases. It adds the tokens of their

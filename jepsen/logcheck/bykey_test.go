@@ -39,3 +39,20 @@ func TestDeliveriesWithoutTokensAreComparedByQueueAndKey(t *testing.T) {
 	require.Contains(t, v.String(), "the log leases it less often")
 	require.Contains(t, v.String(), "no handler got it")
 }
+
+func TestEnvelopesAreKnownByTheirMessageID(t *testing.T) {
+	const id = "0b5c9f4e-7a21-4d38-9c60-1f2e3d4c5b6a"
+	key := history.Key{Producer: 1, Seq: 2}
+	state, err := StartOf(nil, 0)()
+	require.NoError(t, err)
+	x := newComparison(&history.Run{Ops: []history.Op{{Kind: history.Deliver, Key: key, Envelope: id}}}, state)
+
+	raw, _ := x.identify("exchange t", string(key.Body(64)))
+	wrapped, ok := x.identify("exchange t", (envelopeStart + id)[:64])
+	require.True(t, ok)
+	require.Equal(t, raw.key, wrapped.key)
+	require.NotEqual(t, raw, wrapped, "the two forms would count as a message that is stored twice")
+
+	_, ok = x.identify("exchange t", (envelopeStart + "f" + id[1:])[:64])
+	require.False(t, ok)
+}

@@ -25,9 +25,9 @@ func UsesAMQP(w Workload) bool {
 }
 
 // WithoutLiveness returns the names of the workloads whose operations may fail although a majority serves:
-// one breaks its own connections, and those of AMQP and SQS also use a node that is cut off.
+// one breaks its own connections, and those of AMQP, SQS and SNS also use a node that is cut off.
 func WithoutLiveness() []string {
-	return []string{new(Dedup).Name(), new(AMQPWork).Name(), new(AMQPExchanges).Name(), new(SQS).Name()}
+	return []string{new(Dedup).Name(), new(AMQPWork).Name(), new(AMQPExchanges).Name(), new(SQS).Name(), new(SNS).Name()}
 }
 
 // declareAMQP gives names to the shard of a workload, and lets declare create them.

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/jepsen/check"
@@ -12,7 +13,8 @@ import (
 // SQS uses a standard queue and a FIFO queue through the API of Amazon SQS. Each has a redrive policy.
 type SQS struct {
 	*crew
-	nodes *sqsNodes
+	nodes  *sqsNodes
+	queues []check.SQSQueue
 }
 
 const (
@@ -41,24 +43,31 @@ var sqsQueues = []check.SQSQueue{
 
 // UsesSQS reports whether a workload needs Env.DialSQS.
 func UsesSQS(w Workload) bool {
-	_, ok := w.(*SQS)
-	return ok
+	switch w.(type) {
+	case *SQS, *SNS:
+		return true
+	}
+	return false
 }
+
+func isFIFO(name string) bool      { return strings.HasSuffix(name, ".fifo") }
+func queueURL(queue string) string { return sqsEndpoint + sqsAccount + "/" + queue }
+func queueARN(queue string) string { return "arn:aws:sqs:us-east-1:" + sqsAccount + ":" + queue }
 
 func (w *SQS) Name() string { return "sqs" }
 
 func (w *SQS) Setup(ctx context.Context, e *Env) error {
-	w.crew, w.nodes = newCrew(e, w.Name()), newSQSNodes(e)
-	for _, q := range sqsQueues {
+	return w.setupQueues(ctx, e, w.Name(), sqsQueues)
+}
+
+func (w *SQS) setupQueues(ctx context.Context, e *Env, name string, queues []check.SQSQueue) error {
+	w.crew, w.nodes, w.queues = newCrew(e, name), newSQSNodes(e), queues
+	for _, q := range queues {
 		attributes := map[string]string{"VisibilityTimeout": fmt.Sprint(sqsVisibility.Seconds())}
-		if q.FIFO {
-			attributes["FifoQueue"] = "true"
-		}
 		if err := w.create(ctx, q.Dead, attributes); err != nil {
 			return err
 		}
-		attributes["RedrivePolicy"] = fmt.Sprintf(`{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:%s:%s","maxReceiveCount":%d}`,
-			sqsAccount, q.Dead, sqsMaxReceives)
+		attributes["RedrivePolicy"] = fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%d}`, queueARN(q.Dead), sqsMaxReceives)
 		if err := w.create(ctx, q.Name, attributes); err != nil {
 			return err
 		}
@@ -67,24 +76,42 @@ func (w *SQS) Setup(ctx context.Context, e *Env) error {
 }
 
 func (w *SQS) create(ctx context.Context, queue string, attributes map[string]string) error {
+	if isFIFO(queue) {
+		attributes["FifoQueue"] = "true"
+	}
 	return w.nodes.call(ctx, 0, "CreateQueue", sqsInput{"QueueName": queue, "Attributes": attributes}, &struct{}{})
 }
 
 func (w *SQS) Run(ctx context.Context, _ *Env) error {
 	for _, q := range sqsQueues {
-		for i := range sqsClients {
-			sender, receiver := w.client(q.Name, i), w.client(q.Name, i)
-			if !sender.roams { // one of them is at the leader when that is cut off
-				sender.patience = sqsLongPatience
-			}
-			w.producing.Go(func() { w.sendAll(ctx, sender) })
-			w.consuming.Go(func() { w.receiveAll(receiver) })
-		}
-		dead := w.client(q.Dead, sqsSettled)
-		w.consuming.Go(func() { w.receiveAll(dead) })
+		w.startSenders(ctx, q.Name, sqsShare)
+		w.startReceivers(q, 0, 1, 2, 3, 4)
 	}
 	w.producing.Wait()
 	return w.err()
+}
+
+// startSenders starts the senders of a queue or topic, which get a share of Env.Rate.
+func (w *SQS) startSenders(ctx context.Context, to string, share float64) {
+	for i := range sqsClients {
+		c := w.client(to, i)
+		if !c.roams { // one of them is at the leader when that is cut off
+			c.patience = sqsLongPatience
+		}
+		w.producing.Go(func() { w.sendAll(ctx, c, w.Rate*share/sqsClients) })
+	}
+}
+
+// startReceivers starts a receiver of the queue at each place, and one of its dead letters.
+func (w *SQS) startReceivers(q check.SQSQueue, places ...int) {
+	all := []*sqsClient{w.client(q.Dead, sqsSettled)}
+	for _, i := range places {
+		all = append(all, w.client(q.Name, i))
+	}
+	for _, c := range all {
+		c.source = q
+		w.consuming.Go(func() { w.receiveAll(c) })
+	}
 }
 
 func (w *SQS) client(queue string, i int) *sqsClient {
@@ -92,14 +119,13 @@ func (w *SQS) client(queue string, i int) *sqsClient {
 	return &sqsClient{w: w, base: base, rand: w.fork(), patience: sqsPatience, place: i, roams: i >= sqsSettled}
 }
 
-// sendAll sends until ctx ends. It repeats a send to the FIFO queue until that is confirmed, and sometimes
-// after that too.
-func (w *SQS) sendAll(ctx context.Context, c *sqsClient) {
+// sendAll sends until ctx ends. It repeats a send to a FIFO queue or topic until that is confirmed, and
+// sometimes after that too.
+func (w *SQS) sendAll(ctx context.Context, c *sqsClient, rate float64) {
 	var groups [sqsGroups]history.Key
 	for i := range groups {
 		groups[i].Producer = w.Recorder.Producer()
 	}
-	rate := w.Rate * sqsShare / sqsClients
 	for ctx.Err() == nil {
 		keys := make([]history.Key, 1+c.rand.IntN(min(sqsBatch, 2+int(rate/3))))
 		for i := range keys {
@@ -108,7 +134,7 @@ func (w *SQS) sendAll(ctx context.Context, c *sqsClient) {
 			keys[i] = *last
 		}
 		confirmed := c.send(history.Publish, keys)
-		for c.base.Queue == sqsFIFO && (!confirmed || c.rand.IntN(8) == 0) && sleep(ctx, rejoin) {
+		for isFIFO(c.base.Queue) && (!confirmed || c.rand.IntN(8) == 0) && sleep(ctx, rejoin) {
 			confirmed = c.send(check.Republish, keys)
 		}
 		sleep(ctx, time.Duration(float64(len(keys))/rate*(0.5+c.rand.Float64())*float64(time.Second)))
@@ -143,7 +169,7 @@ func (w *SQS) handle(c *sqsClient, messages []sqsMessage) {
 	for _, m := range messages {
 		key, deleted := m.delivery.Key, len(deletions)
 		switch luck := c.rand.IntN(100); {
-		case c.base.Queue == sqsStandardDead || c.base.Queue == sqsFIFODead:
+		case c.base.Queue == c.source.Dead:
 			deletions = append(deletions, m.deletion())
 		case stopped[key.Producer] || (key.Seq+uint64(key.Producer))%25 == 0:
 			changes = append(changes, m.change(0))
@@ -154,7 +180,7 @@ func (w *SQS) handle(c *sqsClient, messages []sqsMessage) {
 		case luck > 0:
 			changes = append(changes, m.change([]time.Duration{0, time.Second, 3 * time.Second, 3 * time.Second}[luck-1]))
 		}
-		stopped[key.Producer] = c.base.Queue == sqsFIFO && len(deletions) == deleted
+		stopped[key.Producer] = c.source.FIFO && len(deletions) == deleted
 	}
 	c.do("ChangeMessageVisibility", changes)
 	c.do("DeleteMessage", deletions)
@@ -162,7 +188,11 @@ func (w *SQS) handle(c *sqsClient, messages []sqsMessage) {
 
 func (w *SQS) Drain(ctx context.Context, _ *Env) error {
 	defer w.nodes.close()
-	return w.drain(ctx, sqsStandard, sqsStandard+".dlq", sqsStandardDead, sqsFIFO, sqsFIFO+".dlq", sqsFIFODead)
+	var names []string
+	for _, q := range w.queues {
+		names = append(names, q.Name, q.Name+".dlq", q.Dead)
+	}
+	return w.drain(ctx, names...)
 }
 
 func (w *SQS) Checkers(scale float64) []check.Checker {

@@ -5,12 +5,15 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/json"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,8 +37,8 @@ const (
 	sqsAccount  = "123456789012"
 )
 
-// sqsNodes sends requests in the JSON protocol of SQS. Unlike an SDK it never repeats one, so the history
-// has every attempt. It is safe for concurrent use.
+// sqsNodes sends requests in the JSON protocol of SQS and the Query protocol of SNS. Unlike an SDK it never
+// repeats one, so the history has every attempt. It is safe for concurrent use.
 type sqsNodes struct {
 	transports [sqsPlaces]*http.Transport
 	keys       client.AWSKeys // zero: requests are not signed
@@ -69,8 +72,8 @@ func (e *sqsError) Error() string { return e.Code + ": " + e.Message }
 // sqsInput has the parameters of a request, or of an entry of a batch.
 type sqsInput map[string]any
 
-// call sends a request to a node, and decodes its answer into out.
-func (n *sqsNodes) call(ctx context.Context, place int, action string, in sqsInput, out any) error {
+// call sends a request to a node, and decodes its answer into out. in is an sqsInput for SQS, and url.Values for SNS.
+func (n *sqsNodes) call(ctx context.Context, place int, action string, in, out any) error {
 	request, err := n.request(ctx, action, in)
 	if err != nil {
 		return err
@@ -84,36 +87,55 @@ func (n *sqsNodes) call(ctx context.Context, place int, action string, in sqsInp
 	if err != nil {
 		return err
 	}
-	if response.StatusCode == http.StatusOK && json.Unmarshal(body, out) == nil {
+	decode := json.Unmarshal
+	if _, sns := in.(url.Values); sns {
+		decode = decodeSNS
+	}
+	if response.StatusCode == http.StatusOK && decode(body, out) == nil {
 		return nil
 	}
 	var refusal struct {
-		Type    string `json:"__type"`
+		Type    string `json:"__type" xml:"Code"`
 		Message string
 	}
-	if json.Unmarshal(body, &refusal) != nil || refusal.Type == "" {
+	if decode(body, &refusal) != nil || refusal.Type == "" {
 		return &sqsError{Code: "malformed", Message: fmt.Sprintf("%s: %.200q", response.Status, body)}
 	}
 	return &sqsError{Code: refusal.Type[strings.IndexByte(refusal.Type, '#')+1:], Message: refusal.Message}
 }
 
-func (n *sqsNodes) request(ctx context.Context, action string, in sqsInput) (*http.Request, error) {
-	body, err := json.Marshal(in)
-	if err != nil {
+// decodeSNS decodes the first element in the root of an answer, which is its result or its error.
+func decodeSNS(body []byte, out any) error {
+	var root struct {
+		Inner []byte `xml:",innerxml"`
+	}
+	if err := xml.Unmarshal(body, &root); err != nil {
+		return err
+	}
+	return xml.Unmarshal(root.Inner, out)
+}
+
+func (n *sqsNodes) request(ctx context.Context, action string, in any) (r *http.Request, err error) {
+	var body []byte
+	service, signed := "sqs", "host;x-amz-date;x-amz-target"
+	headers := http.Header{"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}}
+	if form, sns := in.(url.Values); sns {
+		service, signed = "sns", "host;x-amz-date"
+		headers = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}
+		body = fmt.Appendf(nil, "Action=%s&Version=%s&%s", action, snsAPIVersion, form.Encode())
+	} else if body, err = json.Marshal(in); err != nil {
 		return nil, err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, sqsEndpoint, bytes.NewReader(body))
-	if err != nil {
+	if r, err = http.NewRequestWithContext(ctx, http.MethodPost, sqsEndpoint, bytes.NewReader(body)); err != nil {
 		return nil, err
 	}
-	r.Header.Set("Content-Type", "application/x-amz-json-1.0")
-	r.Header.Set("X-Amz-Target", "AmazonSQS."+action)
+	r.Header = headers
 	if n.keys.AccessKeyID == "" {
 		return r, nil
 	}
 	now := time.Now().UTC()
-	header := fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s/us-east-1/sqs/aws4_request, SignedHeaders=host;x-amz-date;x-amz-target, Signature=",
-		n.keys.AccessKeyID, now.Format("20060102"))
+	header := fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s/us-east-1/%s/aws4_request, SignedHeaders=%s, Signature=",
+		n.keys.AccessKeyID, now.Format("20060102"), service, signed)
 	r.Header.Set("X-Amz-Date", now.Format("20060102T150405Z"))
 	r.Header.Set("Authorization", header+"0")
 	signature, err := sigv4.Parse(r)
@@ -124,25 +146,33 @@ func (n *sqsNodes) request(ctx context.Context, action string, in sqsInput) (*ht
 	return r, nil
 }
 
-// sqsClient uses one queue, and records its operations as check.SQS describes them. One goroutine uses it.
+// sqsClient uses one queue or topic, and records its operations as check.SQS describes them. One goroutine uses it.
 type sqsClient struct {
 	w        *SQS
 	base     history.Op
+	source   check.SQSQueue // of a receiver: its queue, or the one whose dead letters it receives
 	rand     *rand.Rand
 	patience time.Duration
 	place    int
 	roams    bool // each request goes to a random node; otherwise the client moves only after an error
 }
 
-// call sends a request for the client's queue.
+func (c *sqsClient) hasTopic() bool { return slices.Contains(snsTopics, c.base.Queue) }
+
+// call sends a request for the client's queue or topic.
 func (c *sqsClient) call(ctx context.Context, action string, in sqsInput, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, c.patience)
 	defer cancel()
 	if c.roams {
 		c.place = c.rand.IntN(sqsPlaces)
 	}
-	in["QueueUrl"] = sqsEndpoint + sqsAccount + "/" + c.base.Queue
-	err := c.w.nodes.call(ctx, c.place, action, in, out)
+	var parameters any = in
+	if c.hasTopic() {
+		parameters = snsForm(c.base.Queue, in)
+	} else {
+		in["QueueUrl"] = queueURL(c.base.Queue)
+	}
+	err := c.w.nodes.call(ctx, c.place, action, parameters, out)
 	if err != nil {
 		c.place = (c.place + 1) % sqsPlaces
 	}
@@ -158,7 +188,7 @@ func (c *sqsClient) complete(place int, result sqsResult, err error) {
 	switch {
 	case err == nil:
 		outcome = history.OK
-	case code != "" && code != check.CodeUnknown:
+	case code != "" && !check.MeansUnknown(code):
 		outcome = history.Fail
 	}
 	c.w.Recorder.Complete(place, outcome, func(o *history.Op) {
@@ -179,8 +209,8 @@ type sqsEntry struct {
 
 // sqsResult is the answer to an sqsEntry.
 type sqsResult struct {
-	ID             int `json:",string"`
-	MessageID      string
+	ID             int    `json:",string" xml:"Id"`
+	MessageID      string `xml:"MessageId"`
 	SequenceNumber uint64 `json:",string"`
 	Code, Message  string
 }
@@ -224,7 +254,10 @@ func (c *sqsClient) results(action string, entries []sqsEntry) (map[int]sqsResul
 		e.in["Id"] = strconv.Itoa(i)
 		list = append(list, e.in)
 	}
-	var out struct{ Successful, Failed []sqsResult }
+	var out struct {
+		Successful []sqsResult `xml:"Successful>member"`
+		Failed     []sqsResult `xml:"Failed>member"`
+	}
 	err := c.call(context.Background(), action+"Batch", sqsInput{"Entries": list}, &out)
 	results := map[int]sqsResult{}
 	for _, r := range append(out.Successful, out.Failed...) {
@@ -236,15 +269,19 @@ func (c *sqsClient) results(action string, entries []sqsEntry) (map[int]sqsResul
 // send sends messages, and reports whether all were confirmed. kind is history.Publish or check.Republish.
 func (c *sqsClient) send(kind history.Kind, keys []history.Key) bool {
 	var entries []sqsEntry
+	action := "SendMessage"
 	for _, key := range keys {
 		e := sqsEntry{c.base, sqsInput{"MessageBody": sqsBody(key)}}
 		e.op.Kind, e.op.Key = kind, key
-		if c.base.Queue == sqsFIFO {
+		if c.hasTopic() {
+			action, e.in = "Publish", snsEntry(kind, key)
+		}
+		if isFIFO(c.base.Queue) {
 			e.in["MessageGroupId"], e.in["MessageDeduplicationId"] = fmt.Sprint(key.Producer), key.String()
 		}
 		entries = append(entries, e)
 	}
-	return c.do("SendMessage", entries)
+	return c.do(action, entries)
 }
 
 func sqsBody(key history.Key) string {
@@ -281,8 +318,12 @@ func (c *sqsClient) receive(ctx context.Context, most int, wait, visibility time
 	}
 	o.Kind, o.Value = history.Deliver, uint64(visibility.Milliseconds())
 	for i, m := range out.Messages {
-		o.Key, err = history.ParseKey([]byte(m.Body))
-		if err != nil || m.Body != sqsBody(o.Key) || m.MD5OfBody != fmt.Sprintf("%x", md5.Sum([]byte(m.Body))) {
+		text := m.Body
+		if c.source.Envelope {
+			text, o.Envelope = unwrap(c.source.Topic, m.Body)
+		}
+		o.Key, err = history.ParseKey([]byte(text))
+		if err != nil || text != sqsBody(o.Key) || m.MD5OfBody != fmt.Sprintf("%x", md5.Sum([]byte(m.Body))) {
 			c.w.fail(fmt.Errorf("message %q of %s: %w", m.MessageID, o.Queue, errWrong))
 		}
 		o.MessageID, o.Attempt = m.MessageID, m.Attributes.ApproximateReceiveCount

@@ -35,7 +35,7 @@ type Env struct {
 	// DialAMQP connects to the port for AMQP of the i-th node, modulo their number. See UsesAMQP.
 	DialAMQP func(ctx context.Context, i int) (AMQPLink, error)
 
-	// DialSQS does the same for SQS. AWSKeys sign its requests, unless they are zero. See UsesSQS.
+	// DialSQS does the same for SQS and SNS. AWSKeys sign their requests, unless they are zero. See UsesSQS.
 	DialSQS func(ctx context.Context, i int) (net.Conn, error)
 	AWSKeys client.AWSKeys
 
@@ -85,7 +85,7 @@ type Set string
 
 // The sets. Those of SetCore use plain queues, those of SetFeatures one feature
 // of the broker each. SetBacklog has one workload whose messages wait for long.
-// SetProtocols is SetCore with a workload of AMQP and one of SQS.
+// SetProtocols is SetCore with a workload each of AMQP, SQS and SNS.
 const (
 	SetCore      Set = "core"
 	SetProtocols Set = "protocols"
@@ -102,7 +102,7 @@ func (s Set) Workloads() []Workload {
 	case SetCore:
 		return Core()
 	case SetProtocols:
-		return append(Core(), &AMQPWork{}, &SQS{})
+		return append(Core(), &AMQPWork{}, &SQS{}, &SNS{})
 	case SetFeatures:
 		return Features()
 	case SetBacklog:
@@ -128,7 +128,7 @@ func Features() []Workload {
 // NeedsVersion3 reports whether a workload cannot be set up in a cluster with an older machine version.
 func NeedsVersion3(w Workload) bool {
 	switch w.(type) {
-	case *Schedules, *UniqueJobs, *SQS:
+	case *Schedules, *UniqueJobs, *SQS, *SNS:
 		return true
 	}
 	return UsesAMQP(w)
