@@ -142,6 +142,7 @@ func (w *SQS) sendAll(ctx context.Context, c *sqsClient, rate float64) {
 }
 
 // receiveAll receives until the workload is drained, mostly with long polls and the queue's visibility timeout.
+// Like an SDK, it repeats a failed receive with the same ReceiveRequestAttemptId, which only FIFO queues use.
 func (w *SQS) receiveAll(c *sqsClient) {
 	for w.over.Err() == nil {
 		most, wait, visibility := sqsBatch, sqsLongPoll, sqsVisibility
@@ -153,7 +154,11 @@ func (w *SQS) receiveAll(c *sqsClient) {
 		case 2:
 			visibility += time.Second
 		}
-		messages := c.receive(w.over, most, wait, visibility)
+		attempt := fmt.Sprint(c.rand.Uint64())
+		messages, ok := c.receive(w.over, attempt, most, wait, visibility)
+		for !ok && sleep(w.over, rejoin) {
+			messages, ok = c.receive(w.over, attempt, most, wait, visibility)
+		}
 		w.handle(c, messages)
 		if len(messages) == 0 {
 			sleep(w.over, rejoin)

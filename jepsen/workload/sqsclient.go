@@ -298,11 +298,12 @@ type sqsMessage struct {
 	delivery history.Op
 }
 
-// receive returns up to most messages.
-func (c *sqsClient) receive(ctx context.Context, most int, wait, visibility time.Duration) []sqsMessage {
+// receive returns up to most messages, and reports whether the request succeeded.
+func (c *sqsClient) receive(ctx context.Context, attempt string, most int, wait, visibility time.Duration) ([]sqsMessage, bool) {
 	o := c.base
 	o.Kind, o.Consumer, o.Value = check.Take, c.w.Recorder.Consumer(), uint64(wait.Milliseconds())
 	in := sqsInput{"MaxNumberOfMessages": most, "WaitTimeSeconds": wait.Seconds(), "MessageSystemAttributeNames": []string{"ApproximateReceiveCount"}}
+	in["ReceiveRequestAttemptId"] = attempt
 	if visibility != sqsVisibility {
 		in["VisibilityTimeout"] = visibility.Seconds()
 	}
@@ -311,7 +312,7 @@ func (c *sqsClient) receive(ctx context.Context, most int, wait, visibility time
 	err := c.call(ctx, "ReceiveMessage", in, &out)
 	c.complete(place, sqsResult{}, err)
 	if err != nil {
-		return nil
+		return nil, false
 	}
 	if len(out.Messages) > most {
 		c.w.fail(fmt.Errorf("a receive of %d messages from %s got %d", most, o.Queue, len(out.Messages)))
@@ -331,7 +332,7 @@ func (c *sqsClient) receive(ctx context.Context, most int, wait, visibility time
 		out.Messages[i].delivery = o
 		c.w.Recorder.Event(o)
 	}
-	return out.Messages
+	return out.Messages, true
 }
 
 // deletion returns the entry for DeleteMessage.
