@@ -1,7 +1,9 @@
 package sqs
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -139,10 +141,11 @@ func anyCase(values func(string) (string, error)) func(string) (string, error) {
 	return func(text string) (string, error) { return values(strings.ToLower(text)) }
 }
 
-// jsonObjects accepts a document that is only stored.
 func jsonObjects(text string) (string, error) {
-	_, err := parsePolicy[map[string]any](text, "an object")
-	return text, err
+	if len(text) > api.MaxBindingArgumentBytes || !isText(text) || !json.Valid([]byte(text)) || strings.TrimSpace(text)[0] != '{' {
+		return "", fmt.Errorf("must be a JSON object of at most %d bytes", api.MaxBindingArgumentBytes)
+	}
+	return text, nil
 }
 
 // attributeRules has, for each attribute that callers can set, a function that returns its valid value.

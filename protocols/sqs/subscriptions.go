@@ -28,7 +28,7 @@ const (
 
 var subscriptionRules = attributeRules{
 	snstopic.Raw:          anyCase(booleans),
-	snstopic.FilterPolicy: jsonObjects, // checkFilter needs the scope too
+	snstopic.FilterPolicy: jsonObjects, // store checks the rest, which depends on the scope
 	snstopic.FilterScope:  words(scopeAttributes, scopeBody),
 	attrRedrive:           jsonObjects,
 	"DeliveryPolicy":      jsonObjects,
@@ -88,7 +88,7 @@ func (c *call) findSubscription(topic, key string) (*subscription, error) {
 // always finds the subscription.
 func (c *call) store(s *subscription, changes map[string]string) error {
 	next := s.Binding
-	next.Arguments = s.Arguments.With(snstopic.Revision, table.Int(snstopic.RevisionOf(s.Arguments)+1))
+	next.Arguments = s.Arguments.Without(snstopic.Revision).With(snstopic.Revision, table.Int(snstopic.RevisionOf(s.Arguments)+1))
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if next.Arguments = next.Arguments.Without(name); changes[name] != "" {
 			next.Arguments = table.Append(next.Arguments, name, table.Text(changes[name]))

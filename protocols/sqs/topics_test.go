@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -69,6 +70,10 @@ func TestTopicsAndSubscriptions(t *testing.T) {
 			e, err := c.node.Conn.Exchange(c.Context(), nameOf(topic))
 			require.NoError(c, err)
 			require.Equal(c, 1, e.Bindings)
+			for b, err := range c.node.Conn.Bindings(c.Context(), client.BindingFilter{Source: e.Name}) {
+				require.NoError(c, err)
+				require.EqualValues(c, 4, snstopic.RevisionOf(b.Arguments))
+			}
 		},
 		"the rest is refused by name": func(c *caller) {
 			topic, queue, exchange := c.topic(), c.queue(), newName()
