@@ -230,11 +230,7 @@ func (c *call) match(list []*publication, keys []transport.KeyInfo, size int) er
 }
 
 func (p *publication) offer(k *transport.KeyInfo, d *delivery) {
-	passes := d.policy == nil || p.matcher.Match(d.policy, p.seenBy(d))
-	if p.matcher.Exhausted() {
-		p.err = invalid("the filter policies of the topic take too much work for this message: use shorter arrays in it, or fewer values in them")
-	}
-	if !passes {
+	if d.policy != nil && !p.matcher.Match(d.policy, p.seenBy(d)) {
 		return
 	}
 	f := form{wrapped: k.Subscribes && !d.raw} // the bindings of other protocols get the raw message

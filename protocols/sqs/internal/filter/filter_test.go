@@ -71,17 +71,20 @@ func TestABadPolicyIsRefusedWithItsCause(t *testing.T) {
 	require.ErrorContains(t, err, "FilterPolicyScope MessageBody")
 }
 
-func TestTheWorkForOneMessageIsBounded(t *testing.T) {
-	p, err := Parse(`{"a":[`+strings.Repeat(`"x",`, 149)+`"x"]}`, true)
+func TestOnlyAPolicyThatTakesTooMuchWorkLetsAMessagePass(t *testing.T) {
+	costly, err := Parse(`{"a":[`+strings.Repeat(`"x",`, 149)+`"x"]}`, true)
+	require.NoError(t, err)
+	cheap, err := Parse(`{"a":["x"]}`, true)
 	require.NoError(t, err)
 	var m Matcher
-	for range 10_000 {
-		m.Match(p, map[string]any{"a": "y"})
+	long, short := map[string]any{"a": make([]any, 100_000)}, map[string]any{"a": "y"}
+	require.True(t, m.Match(costly, long))
+	require.False(t, m.Match(cheap, long))
+	for range 1000 {
+		require.True(t, m.Match(costly, long))
 	}
-	require.False(t, m.Exhausted(), "many subscriptions with the largest policy")
-	m.Match(p, map[string]any{"a": make([]any, 100_000)})
-	require.True(t, m.Exhausted())
-	require.Less(t, m.steps, maxSteps+100_000*200)
+	require.Less(t, m.steps, messageSteps+2000*leastSteps)
+	require.False(t, m.Match(costly, short))
 }
 
 func FuzzPolicies(f *testing.F) {
@@ -97,7 +100,7 @@ func FuzzPolicies(f *testing.F) {
 		}
 		var m Matcher
 		passes := m.Match(p, message)
-		if either, err := Parse(`{"$or":[`+policy+`,`+policy+`]}`, true); err == nil && either.alternatives != nil && !m.Exhausted() {
+		if either, err := Parse(`{"$or":[`+policy+`,`+policy+`]}`, true); err == nil && either.alternatives != nil && m.steps < leastSteps {
 			require.Equal(t, passes, new(Matcher).Match(either, message))
 		}
 	})

@@ -2,21 +2,22 @@ package filter
 
 import "slices"
 
+// The work for one message is bounded. A policy that needs more lets the message pass: a refusal would stop the
+// other subscribers too, and no match would lose it.
 const (
-	// maxSteps bounds the work of all policies for one message to some tens of milliseconds.
-	maxSteps     = 1 << 22
+	policySteps  = 1 << 20 // for one policy, which is about 10 ms
+	messageSteps = 1 << 22 // for all together
+	leastSteps   = 1 << 10 // for each policy after that, which is enough without long arrays
 	bytesPerStep = 32
 )
 
 // Matcher matches policies against one message, and counts their work. The zero value is ready.
-type Matcher struct{ steps int }
-
-// Exhausted reports whether the policies have taken too much work. The results of Match mean nothing then.
-func (m *Matcher) Exhausted() bool { return m.steps > maxSteps }
+type Matcher struct{ steps, limit int }
 
 // Match reports whether a policy lets a message pass. As at Amazon, a message without any key passes no policy.
 func (m *Matcher) Match(p *Policy, message map[string]any) bool {
-	return p == nil || (len(message) > 0 && m.object(p, message))
+	m.limit = m.steps + max(leastSteps, min(policySteps, messageSteps-m.steps))
+	return p == nil || (len(message) > 0 && (m.object(p, message) || m.steps > m.limit))
 }
 
 func (m *Matcher) object(p *Policy, object map[string]any) bool {
@@ -31,8 +32,8 @@ func (m *Matcher) object(p *Policy, object map[string]any) bool {
 
 // value reports whether the value of a key matches. An array matches if one of its elements does.
 func (m *Matcher) value(f *field, value any, has bool) bool {
-	if m.steps += 1 + f.weight; m.Exhausted() {
-		return false
+	if m.steps += 1 + f.weight; m.steps > m.limit {
+		return true // this ends the search in an array
 	}
 	list, isList := value.([]any)
 	object, isObject := value.(map[string]any)
@@ -43,9 +44,6 @@ func (m *Matcher) value(f *field, value any, has bool) bool {
 		return m.object(f.nested, object)
 	case !has || isList || isObject:
 		return f.missing
-	}
-	if text, ok := value.(string); ok {
-		m.steps += len(f.tests) * (len(text) / bytesPerStep / bytesPerStep) // anything-but hashes it
 	}
 	value = rounded(value)
 	return slices.ContainsFunc(f.tests, func(t test) bool { return t(value) })

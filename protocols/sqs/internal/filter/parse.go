@@ -235,9 +235,9 @@ func parseAnythingBut(operand any) (test, error) {
 	if len(list) == 0 || len(list) > maxCombinations {
 		return nil, fmt.Errorf("anything-but needs 1 to %d values", maxCombinations)
 	}
-	values, tests := map[any]bool{}, []test{}
+	values, tests, longest := map[any]bool{}, []test{}, 0
 	for _, item := range list {
-		_, isText := item.(string)
+		text, isText := item.(string)
 		_, isNumber := item.(float64)
 		switch {
 		case name != "":
@@ -247,13 +247,14 @@ func parseAnythingBut(operand any) (test, error) {
 			}
 			tests = append(tests, t)
 		case isText || isNumber:
-			values[rounded(item)] = true
+			values[rounded(item)], longest = true, max(longest, len(text))
 		default:
 			return nil, errors.New("anything-but needs strings or numbers, or prefix, suffix or equals-ignore-case")
 		}
 	}
 	return func(value any) bool {
-		return !values[value] && !slices.ContainsFunc(tests, func(t test) bool { return t(value) })
+		text, _ := value.(string) // a long one is not among the values, and would take long to hash
+		return (len(text) > longest || !values[value]) && !slices.ContainsFunc(tests, func(t test) bool { return t(value) })
 	}, nil
 }
 
