@@ -173,6 +173,15 @@ var everyday = map[string]func(m *meter){
 	},
 	"SQS send":    func(m *meter) { m.expect(cost{1, 1, 0}, nil, func() { m.sqs("SendMessage", `"MessageBody":"x"`) }) },
 	"SQS receive": func(m *meter) { m.expect(cost{1, 1, 0}, m.publish, func() { m.sqsReceive() }) },
+	"SQS publish through SNS": func(m *meter) {
+		sns := func(parameters string) {
+			m.request(http.MethodPost, m.node.Node.URL, http.Header{}, "Version=2010-03-31&Action="+parameters)
+		}
+		topic := "&TopicArn=arn:aws:sns:r:1:" + m.name + "-topic"
+		sns("CreateTopic&Name=" + m.name + "-topic")
+		sns("Subscribe&Protocol=sqs&Endpoint=arn:aws:sqs:r:1:" + m.name + topic)
+		m.expect(cost{1, 1, 1}, nil, func() { sns("Publish&Message=x" + topic) })
+	},
 	"SQS delete": func(m *meter) {
 		var handle string
 		m.expect(cost{1, 1, 0}, func() {
