@@ -43,6 +43,7 @@ type TakeOptions struct {
 
 	// AttemptID, of at most 128 bytes, lets a caller repeat a Take whose answer was lost, on any Conn of the same
 	// user. For 5 minutes, a Take with the same ID gets the same messages and handles, and their leases begin again.
+	// If they exceed its MaxBytes, it gets only the first ones.
 	// That ends when one of the leases is settled, is extended or runs out. Messages that were taken twice in
 	// this way refuse Handle.Return. The ID is ignored below machine version 10, and cannot be combined with Collect.
 	AttemptID string

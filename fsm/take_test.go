@@ -219,3 +219,20 @@ func TestAttemptIDCountsAsMemoryUntilItsTakeChanges(t *testing.T) {
 	d.ok(&command.Settle{OpHeader: d.as(access.AdminUser), Items: []api.SettleItem{extend}})
 	require.EqualValues(t, attemptIDBytes, before-d.s.HistoryMemory())
 }
+
+// The node of a repeat has reserved memory only for the bytes that it asks for.
+func TestARepeatedTakeGetsOnlyTheBytesThatItAsksFor(t *testing.T) {
+	d := newBrakeDriver(t, 10, "q")
+	take := func(bytes uint32) (delivered int) {
+		for _, e := range d.step(0, &command.Take{OpHeader: d.op(), Queue: "q", MaxMessages: 5, MaxBytes: bytes, QueueLease: true, AttemptID: "x"}).Effects {
+			if e.Kind == EffectDeliver {
+				delivered++
+			}
+		}
+		return delivered
+	}
+	require.Equal(t, 5, take(0))
+	require.Equal(t, 1, take(1), "the first message may have any size")
+	require.Equal(t, 5, take(0))
+	require.EqualValues(t, 5, d.queue("q").Leased)
+}

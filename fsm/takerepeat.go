@@ -11,6 +11,7 @@ import (
 // (ReceiveRequestAttemptId in SQS). The rules are Amazon's:
 //
 //  1. A Take of the same user, queue and ID gets the same leases with the same tokens, and they begin again.
+//     Only as many are sent as its MaxBytes allow, because its node has reserved no more memory.
 //  2. A take has its ID for api.AttemptIDMillis, and loses it when one of its leases ends or is extended.
 //     Then a Take with that ID is a new one.
 //
@@ -50,15 +51,14 @@ func repeatTake(s *state, x *session, q *queue, t *consumer, c *command.Take) Re
 	t.wasRepeated = true
 	millis := takenLease(q, c)
 	deadline := max(1, s.clock.LeaseMillis+int64(millis)) // 0 would be none
-	receiver := &consumer{number: c.Consumer}
 	t.held.Scan(func(_, sequence uint64) bool {
 		l, _ := q.leased.Get(sequence)
 		l.millis, l.at = millis, millisOf(deadline)
 		q.leased.Set(sequence, l)
-		s.send(x, receiver, q, sequence, &l)
 		s.trace.message(api.TraceExtended, q, l.index, l.position, t, l.token, "the take was repeated")
 		return true
 	})
+	sendLeases(s, x, q, t, c)
 	s.timers.move(timerLease, t.serial, &t.armedAt, deadline)
 	s.work.budget.spent[workHeld] += t.held.Len()
 	s.work.takenFrom = append(s.work.takenFrom, q.id)

@@ -35,11 +35,8 @@ func (m *Model) take(x *command.Take, run runner) Outcome {
 		return busy(api.CauseWindow)
 	}
 	receiver := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}
-	for _, msg := range c.held {
-		if e := receiver.delivery(msg); repeated {
-			e.LeaseMillis = uint32(max(0, msg.deadline-m.clock.LeaseMillis))
-			m.effects = append(m.effects, e)
-		}
+	if repeated {
+		m.sendHeld(c, x)
 	}
 	m.consumerClosed(receiver, api.CodeOK)
 	o.Value = uint64(api.TookAll)
@@ -128,15 +125,26 @@ func (m *Model) repeatTake(c *consumer, x *command.Take) Outcome {
 		millis = int64(c.queue.settings.LeaseMs)
 	}
 	c.repeated, c.timerAt = true, max(1, m.clock.LeaseMillis+millis)
-	receiver := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}
 	for _, msg := range c.held {
 		msg.leaseMillis, msg.deadline = millis, c.timerAt
-		e := receiver.delivery(msg)
-		e.LeaseMillis = uint32(millis)
-		m.effects = append(m.effects, e)
 	}
+	m.sendHeld(c, x)
 	m.work.held += len(c.held)
 	return Outcome{Code: api.CodeOK, Value: c.serial}
+}
+
+// sendHeld sends the leases of a take to the session of x, as far as they fit into its bytes.
+func (m *Model) sendHeld(c *consumer, x *command.Take) {
+	receiver, bytes := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}, uint64(0)
+	for i, msg := range c.held {
+		bytes += msg.size()
+		if i > 0 && bytes > uint64(cmp.Or(x.MaxBytes, api.MaxTakeBytes)) {
+			return
+		}
+		e := receiver.delivery(msg)
+		e.LeaseMillis = uint32(max(0, msg.deadline-m.clock.LeaseMillis))
+		m.effects = append(m.effects, e)
+	}
 }
 
 // deliverInCommand delivers what can be delivered from a queue, to all its consumers, and compares
