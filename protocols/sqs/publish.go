@@ -41,7 +41,7 @@ type publication struct {
 	raw   client.Message
 	err   error
 	forms []formKeys
-	id    client.MessageID // of its first form, once that is stored
+	id    client.MessageID // of one of its forms, once that is stored
 
 	matcher          filter.Matcher
 	attributes, body map[string]any // what filters see; nil until one needs it
@@ -136,16 +136,12 @@ func (c *call) publish(arn string, list []*publication) error {
 	if err != nil {
 		return err
 	}
-	size := 0
-	for _, p := range list {
-		size += p.size()
-	}
-	if err := c.findSubscribers(name, list, size); err != nil {
+	if err := c.findSubscribers(name, list); err != nil {
 		return err
 	}
-	forms := 0
+	size, forms := 0, 0
 	for _, p := range list {
-		forms = max(forms, len(p.forms))
+		size, forms = size+p.size(), max(forms, len(p.forms))
 	}
 	if size > smallPublishBytes && forms > 0 { // the envelope, and the records in the Tx and in its frame
 		if err := c.request.Reserve(min(size*(2+2*forms), 3*api.MaxMessageBytes)); err != nil {
@@ -181,7 +177,7 @@ func stopGroups(list []*publication) {
 }
 
 // findSubscribers checks the messages, and gives each the keys of the subscriptions that it matches.
-func (c *call) findSubscribers(name string, list []*publication, size int) error {
+func (c *call) findSubscribers(name string, list []*publication) error {
 	for first := ""; ; {
 		page, err := doorcall.ReadKeys(c.context(), c.conn, name, first)
 		if errors.Is(err, client.ErrUnsupported) { // its shard is behind
@@ -202,7 +198,7 @@ func (c *call) findSubscribers(name string, list []*publication, size int) error
 				c.addTrace(&list[i].raw)
 			}
 		}
-		if err := c.match(list, page.Keys, size); err != nil {
+		if err := c.match(list, page.Keys); err != nil {
 			return err
 		}
 		if first = page.Next; first == "" {
@@ -212,7 +208,7 @@ func (c *call) findSubscribers(name string, list []*publication, size int) error
 }
 
 // match adds the keys whose filters let a message pass. A large message is decoded only in reserved memory.
-func (c *call) match(list []*publication, keys []transport.KeyInfo, size int) error {
+func (c *call) match(list []*publication, keys []transport.KeyInfo) error {
 	deliveries := c.parsed.of(keys)
 	work := func(int) error {
 		for _, p := range list {
@@ -223,10 +219,31 @@ func (c *call) match(list []*publication, keys []transport.KeyInfo, size int) er
 		}
 		return nil
 	}
-	if size > smallPublishBytes && slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.policy != nil }) {
+	if size := decodedBytes(list, deliveries); size > smallPublishBytes {
 		return c.request.Borrow(size*decodedTimes, work)
 	}
 	return work(0)
+}
+
+// decodedBytes returns the most text that the filters decode of one message.
+func decodedBytes(list []*publication, deliveries []*delivery) (most int) {
+	var ofBody, ofAttributes bool
+	for _, d := range deliveries {
+		if d.policy != nil {
+			ofBody, ofAttributes = ofBody || d.ofBody, ofAttributes || !d.ofBody
+		}
+	}
+	for _, p := range list {
+		size := 0
+		if ofBody {
+			size += len(p.Message)
+		}
+		if ofAttributes {
+			size += p.size() - len(p.Message)
+		}
+		most = max(most, size)
+	}
+	return most
 }
 
 func (p *publication) offer(k *transport.KeyInfo, d *delivery) {
@@ -262,9 +279,9 @@ func (p *publication) seenBy(d *delivery) map[string]any {
 // commit stores the messages that have no error, in one Tx.
 func (c *call) commit(arn, topic string, list []*publication) error {
 	tx := c.conn.NewTx()
-	firsts, routes := make([]int, len(list)), 0
+	receipts, routes := make([]int, len(list)), 0 // for each message, the place of one of its routes
 	for i, p := range list {
-		firsts[i] = -1
+		receipts[i] = -1
 		var wrapped client.Message
 		for j := 0; j < len(p.forms) && p.err == nil; j++ {
 			f, m := &p.forms[j], p.raw
@@ -275,7 +292,7 @@ func (c *call) commit(arn, topic string, list []*publication) error {
 				m = wrapped
 			}
 			m.Delay = seconds(f.delaySeconds)
-			firsts[i] = routes
+			receipts[i] = routes
 			for keys := range slices.Chunk(f.keys, api.MaxRouteKeys) {
 				tx.Route(client.Route{Exchange: topic, Keys: keys, Message: m})
 				routes++
@@ -284,7 +301,7 @@ func (c *call) commit(arn, topic string, list []*publication) error {
 	}
 	result, err := tx.Commit(c.context())
 	for i := 0; i < len(list) && err == nil; i++ {
-		if at := firsts[i]; at >= 0 {
+		if at := receipts[i]; at >= 0 {
 			list[i].id = cmp.Or(result.Receipts[at].First, result.Receipts[at].ID)
 		}
 	}
