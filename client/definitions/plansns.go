@@ -9,7 +9,6 @@ import (
 	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
-	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // This file plans what differs for the topics and subscriptions of SNS. They are exchanges and bindings that programs
@@ -72,7 +71,7 @@ func planRevision(p *plan, b Binding, revisions []*existing[Binding]) {
 	}
 	p.needsRights(s, b.Source, access.Consume)
 	p.needsRights(s, b.Destination, access.BindVerbs()...)
-	b.Arguments = b.Arguments.With(snstopic.Revision, table.Int(snstopic.RevisionOf(last.def.Arguments)+1))
+	b.Arguments = snstopic.NextRevision(b.Arguments, last.def.Arguments)
 	t := p.change(phaseRoutes, Update, s, differences)
 	t.then("the new revision was bound", func(ctx context.Context) error { return p.conn.Bind(ctx, b.Binding) })
 	for _, x := range revisions {

@@ -30,6 +30,9 @@ const (
 	Revision     = "revision"
 )
 
+// ScopeBody is the FilterScope of a policy that looks at the body.
+const ScopeBody = "MessageBody"
+
 // Key returns the key of the binding by which a queue subscribes to a topic. It has the form of a UUID.
 func Key(topic, queue string) string {
 	sum := sha256.Sum256([]byte(topic + " " + queue))
@@ -68,4 +71,9 @@ func RevisionOf(arguments table.Table) int64 {
 // Compare orders the arguments of bindings with the same key. The greatest count.
 func Compare(a, b table.Table) int {
 	return cmp.Or(cmp.Compare(RevisionOf(a), RevisionOf(b)), bytes.Compare(a, b))
+}
+
+// NextRevision returns arguments with the revision that follows that of old.
+func NextRevision(arguments, old table.Table) table.Table {
+	return arguments.Without(Revision).With(Revision, table.Int(RevisionOf(old)+1))
 }

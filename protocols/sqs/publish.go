@@ -352,7 +352,7 @@ func (c *deliveryCache) of(keys []transport.KeyInfo) []*delivery {
 		if all[i] = c.entries[string(arguments)]; all[i] != nil {
 			continue
 		}
-		all[i] = &delivery{raw: snstopic.Attribute(arguments, snstopic.Raw) == "true", ofBody: snstopic.Attribute(arguments, snstopic.FilterScope) == scopeBody}
+		all[i] = &delivery{raw: snstopic.Attribute(arguments, snstopic.Raw) == "true", ofBody: snstopic.Attribute(arguments, snstopic.FilterScope) == snstopic.ScopeBody}
 		all[i].policy, _ = parseFilter(arguments) // one that was not set through SNS may be invalid, and then loses no message
 		if c.entries == nil || c.bytes > maxParsedBytes {
 			c.entries, c.bytes = map[string]*delivery{}, 0

@@ -21,7 +21,6 @@ import (
 const (
 	protocolSQS     = "sqs"
 	scopeAttributes = "MessageAttributes"
-	scopeBody       = "MessageBody"
 	// endpointArgument has the ARN of the queue as it was written, without the name. Libraries compare it.
 	endpointArgument = "endpoint"
 )
@@ -29,7 +28,7 @@ const (
 var subscriptionRules = attributeRules{
 	snstopic.Raw:          anyCase(booleans),
 	snstopic.FilterPolicy: jsonObjects, // store checks the rest, which depends on the scope
-	snstopic.FilterScope:  words(scopeAttributes, scopeBody),
+	snstopic.FilterScope:  words(scopeAttributes, snstopic.ScopeBody),
 	attrRedrive:           jsonObjects,
 	"DeliveryPolicy":      jsonObjects,
 }
@@ -88,7 +87,7 @@ func (c *call) findSubscription(topic, key string) (*subscription, error) {
 // always finds the subscription.
 func (c *call) store(s *subscription, changes map[string]string) error {
 	next := s.Binding
-	next.Arguments = s.Arguments.Without(snstopic.Revision).With(snstopic.Revision, table.Int(snstopic.RevisionOf(s.Arguments)+1))
+	next.Arguments = snstopic.NextRevision(s.Arguments, s.Arguments)
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		if next.Arguments = next.Arguments.Without(name); changes[name] != "" {
 			next.Arguments = table.Append(next.Arguments, name, table.Text(changes[name]))
@@ -105,7 +104,7 @@ func (c *call) store(s *subscription, changes map[string]string) error {
 }
 
 func parseFilter(arguments table.Table) (*filter.Policy, error) {
-	return filter.Parse(snstopic.Attribute(arguments, snstopic.FilterPolicy), snstopic.Attribute(arguments, snstopic.FilterScope) == scopeBody)
+	return filter.Parse(snstopic.Attribute(arguments, snstopic.FilterPolicy), snstopic.Attribute(arguments, snstopic.FilterScope) == snstopic.ScopeBody)
 }
 
 // unbind removes the revisions of a subscription. The one that counts is last, so no older one ever counts again.

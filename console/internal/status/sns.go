@@ -41,7 +41,7 @@ func SNSSubscriptions(bindings []client.BindingInfo) []*SNSSubscription {
 func snsSubscriptionOf(arguments table.Table) *SNSSubscription {
 	s := &SNSSubscription{
 		Filter: snstopic.Attribute(arguments, snstopic.FilterPolicy),
-		OfBody: snstopic.Attribute(arguments, snstopic.FilterScope) == "MessageBody",
+		OfBody: snstopic.Attribute(arguments, snstopic.FilterScope) == snstopic.ScopeBody,
 		Raw:    snstopic.Attribute(arguments, snstopic.Raw) == "true",
 	}
 	var compact bytes.Buffer
