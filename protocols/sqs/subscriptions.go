@@ -89,7 +89,8 @@ func (c *call) store(s *subscription, changes map[string]string) error {
 	next := s.Binding
 	next.Arguments = snstopic.NextRevision(s.Arguments, s.Arguments)
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		if next.Arguments = next.Arguments.Without(name); changes[name] != "" {
+		next.Arguments = next.Arguments.Without(name)
+		if changes[name] != "" {
 			next.Arguments = table.Append(next.Arguments, name, table.Text(changes[name]))
 		}
 	}
@@ -208,9 +209,10 @@ func (c *call) subscriptionOf(ref subscriptionRef) (s *subscription, sure bool, 
 		return s, false, err
 	}
 	for _, err := range c.conn.Bindings(c.context(), client.BindingFilter{Source: t.name}) {
-		if hidden--; err != nil {
+		if err != nil {
 			return nil, false, err
 		}
+		hidden--
 	}
 	if hidden > 0 {
 		return nil, false, wire.NotFound.Errorf("the subscription does not exist, or the user has no right on its queue")

@@ -282,9 +282,10 @@ func getTopicAttributes(c *call, in *topicRef) (any, error) {
 	}
 	subscriptions := 0
 	for _, err := range c.subscriptionsOf(t.name, "") {
-		if subscriptions++; err != nil {
+		if err != nil {
 			return nil, err
 		}
+		subscriptions++
 	}
 	all := map[string]string{
 		"TopicArn": c.topicARN(t.name), "Owner": c.Account, "DisplayName": "", "Policy": c.defaultPolicy(t.name),

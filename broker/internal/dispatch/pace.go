@@ -170,7 +170,8 @@ func (p *pacer) widened(leases, wide uint64, room spare) (ids []uint64) {
 	waves, left := map[int64]uint64{}, room.measured-wideReserves*room.reserve
 	for i := range p.queues {
 		q := &p.queues[i]
-		if left -= int64(q.Tried) / marginPart; q.CollectsSince != 0 {
+		left -= int64(q.Tried) / marginPart
+		if q.CollectsSince != 0 {
 			waves[q.CollectsSince/waveMillis]++
 		}
 	}
