@@ -50,7 +50,7 @@ var trickleMillis = [...]uint64{100, 1000, 10_000}
 // spare is the memory that stored messages can still add before small queues are held.
 type spare struct {
 	heap, backlog, reserve int64
-	measured               int64 // see Share.HeapLeft
+	measured               int64 // see Share.HeapLeft; only the pacer sets it
 }
 
 // lacks returns the memory by which the shard is short. It is not short at 0 or less.
@@ -240,6 +240,7 @@ func (d *Dispatcher) pace() {
 	d.group.View(func(s fsm.View) {
 		p.queues, now, version = s.Unfinished(p.queues[:0]), s.Clock().LeaseMillis, s.Version()
 	})
+	room.measured = d.share().HeapLeft()
 	brake, paces := p.plan(room, version, now)
 	if brake == nil {
 		return
