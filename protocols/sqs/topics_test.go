@@ -178,3 +178,10 @@ func TestTheRightsOfSNS(t *testing.T) {
 	publisher.publish(topic, "again")
 	require.Equal(t, []string{"again"}, bodies(admin.receive(first)), "a repeated Subscribe takes the subscription over")
 }
+
+func TestSNSWaitsForTheEndOfAnUpgrade(t *testing.T) {
+	t.Parallel()
+	c := &caller{T: t, node: doortest.Start(t, "--machine-version", "9")}
+	c.snsRefused("ServiceUnavailable", "finish the upgrade", "CreateTopic", "Name", "orders")
+	c.send(c.queue(), "SQS goes on")
+}
