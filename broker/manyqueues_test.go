@@ -192,22 +192,32 @@ func TestANewLoaderFillsItsBatchBesideManyFailingQueues(t *testing.T) {
 	}
 }
 
+// collect publishes jobs to the neighbour, and takes 500 of them so many times without an ack.
+func (s *takeStage) collect(jobs, takes int) (taken []client.Taken) {
+	_, err := s.near.PublishBatch(s.t.Context(), "neighbour", make([]client.Message, jobs))
+	require.NoError(s.t, err)
+	for range takes {
+		more, err := s.near.Take(s.t.Context(), "neighbour", client.TakeOptions{Max: 500, Wait: 4 * time.Second, Lease: time.Hour})
+		require.NoError(s.t, err)
+		taken = append(taken, more...)
+	}
+	return taken
+}
+
+func TestAWindowWidensOnlyToItsShare(t *testing.T) {
+	withBadDeploy(t, func(t *testing.T, s *takeStage) {
+		require.InDelta(t, 4000, len(s.collect(6000, 15)), 600)
+	})
+}
+
 func TestTheFirstAckEndsTheWindowOfANewQueue(t *testing.T) {
 	withBadDeploy(t, func(t *testing.T, s *takeStage) {
-		_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 6000))
+		taken := s.collect(3500, 3)
+		require.Contains(t, s.reasons("neighbour"), api.ExplainPaced)
+		_, err := s.near.Settle(t.Context(), taken[0].Handle.Ack())
 		require.NoError(t, err)
-		var taken []client.Taken
-		for range 15 {
-			more, err := s.near.Take(t.Context(), "neighbour", client.TakeOptions{Max: 500, Wait: 4 * time.Second, Lease: time.Hour})
-			require.NoError(t, err)
-			taken = append(taken, more...)
-		}
-		require.InDelta(t, 4000, len(taken), 600, "the widest window")
-		for _, m := range taken[:1000] { // then it is within the share of a queue with acks
-			_, err = s.near.Settle(t.Context(), m.Handle.Ack())
-			require.NoError(t, err)
-		}
 		time.Sleep(2 * time.Second)
+		require.NotContains(t, s.reasons("neighbour"), api.ExplainPaced)
 		require.Equal(t, 1000, s.settleEach([]string{"neighbour"}, 1000, client.Handle.Ack))
 	})
 }
