@@ -17,7 +17,7 @@ import (
 )
 
 func TestEachLimitWarnsBeforeItRefuses(t *testing.T) {
-	manual, err := os.ReadFile("../docs/operations/monitoring.md")
+	manual, err := os.ReadFile("../docs/reference/limits.md")
 	require.NoError(t, err)
 	for k := range limit.Kind(len(limit.Uses{})) {
 		var w limitWatch

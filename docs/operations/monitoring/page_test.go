@@ -98,12 +98,15 @@ func alertTable(t *testing.T, rules []alertRule) string {
 			rows = append(rows, r)
 		}
 	}
-	link := regexp.MustCompile(`docs/(\w+/([\w-]+\.md[#\w-]*))`)
+	link := regexp.MustCompile(`docs/(\w+/([\w-]+)\.md[#\w-]*)`)
 	var table strings.Builder
-	table.WriteString("\n| alert | severity | summary | cause and remedy |\n| --- | --- | --- | --- |\n")
+	table.WriteString("\n| alert | severity | summary | see |\n| --- | --- | --- | --- |\n")
 	for _, r := range rows {
-		description := link.ReplaceAllString(r.Annotations.Description, "[$2](../$1).")
-		fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", r.Alert, r.Labels.Severity, withPlaceholders(t, r.Annotations.Summary), description)
+		see := ""
+		if m := link.FindStringSubmatch(r.Annotations.Description); m != nil {
+			see = fmt.Sprintf(" [%s](../%s)", m[2], m[1])
+		}
+		fmt.Fprintf(&table, "| `%s` | %s | %s |%s |\n", r.Alert, r.Labels.Severity, withPlaceholders(t, r.Annotations.Summary), see)
 	}
 	return table.String()
 }
