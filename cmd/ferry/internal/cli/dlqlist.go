@@ -23,7 +23,10 @@ func (a *app) dlqList() *cobra.Command {
 		Short: "List dead letters by cause",
 		Long: "List all dead letters by cause, or those that died in QUEUE or wait in it. This includes\n" +
 			"those in a dead-letter target, as with SQS, and behind a dead-letter exchange. Below each\n" +
-			"cause is the command that returns its letters.",
+			"cause is the command that returns its letters.\n\n" +
+			"A cause is the last line of the error, without a stack trace. Errors that differ only in a\n" +
+			"number with many values, such as an order's, are one cause. The list leaves out messages\n" +
+			"that wait in an AMQP retry queue, and expired ones whose TTL served as a delay.",
 		Example: "  ferry dlq list\n" +
 			"  ferry dlq list orders --vhost shop",
 	}
