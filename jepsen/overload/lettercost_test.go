@@ -24,7 +24,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The test also prints the figures of docs/reference/performance.md. It does not judge times.
+// The test also prints the figures of docs/internals/profile.md. It does not judge times.
 func TestNodesKeepRejectedLetters(t *testing.T) {
 	o := nodes.Options{Binary: nodestest.Binary(t), Nodes: 3, Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB"), "--pprof"}}
 	for _, count := range []int{jobs / 10, jobs} {

@@ -19,7 +19,7 @@ import (
 )
 
 // cost is the work of the leaders for an operation. A commit takes a round trip and a sync, and a verified read
-// a round trip. docs/reference/performance.md has these counts too.
+// a round trip. docs/internals/profile.md has these counts too.
 type cost struct{ commands, commits, reads int }
 
 // meter is a client that counts the cost of its operations. Its exchange and its queue have the same name.
