@@ -1,4 +1,4 @@
-"""Runs the commands of "Move a backlog with shovels" in the guide, from RabbitMQ to three nodes of FERRY_BINARY."""
+"""Runs the commands of "Move a backlog with shovels" in the manual, from RabbitMQ to three nodes of FERRY_BINARY."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from urllib.parse import quote
 import pika  # type: ignore
 
 SCRIPTS = Path(__file__).resolve().parent
-GUIDE = (SCRIPTS / "../docs/guides/rabbitmq.md").read_text().split("### Move a backlog")[1].split("\n## ")[0]
+GUIDE = (SCRIPTS / "../docs/operations/shovels.md").read_text().split("## Move a backlog")[1].split("\n## ")[0]
 NAME, CHECK, COUNT, PREPARE, START, COMPARE = re.findall(r"```sh\n(.*?)```", GUIDE, re.S)
 [RESTORE] = re.findall(r"`(ferry apply .*?)`", GUIDE)
 [REPLACE_USER] = re.findall(r'`("dest-publish-properties".*?)`', GUIDE)
