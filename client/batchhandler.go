@@ -44,13 +44,19 @@ type BatchOptions struct {
 //
 // WithConcurrency is the number of batches that run at the same time, and WithTimeLimit the time of one
 // call of h. The prefetch is b.Size for each handler, unless WithPrefetch sets it. A batch is also limited
-// by WithPrefetchBytes.
+// by WithPrefetchBytes, which one large message may exceed. The time limit starts with the call of h. If ctx
+// ends, the messages of a batch that still collects return to the queue.
 //
 // A message that has failed twice gets a batch of its own, in the order of delivery. So one bad message
 // does not take the others to the dead-letter queue, if the queue's failure limit is at least 3.
 //
 // Batches that have messages of the same message group run one after the other. If such a message is not
-// acked, the later ones of its group that have not begun return to the queue, without a failure.
+// acked, the later ones of its group that have not begun return to the queue, without a failure. If the
+// handler nacks a message itself, it must also nack the later messages of its group in the batch.
+//
+// By default a batch has only one message of each group. With few groups, raise QueueSettings.GroupBatch,
+// or the batches never fill. A handler of Consume can then get a later message of a group before the retry
+// of an earlier one. To keep the order, use ConsumeBatches, even with the size 1.
 func (c *Conn) ConsumeBatches(ctx context.Context, queue string, b BatchOptions, h BatchHandler, opts ...ConsumeOption) (*Consumer, error) {
 	if h == nil {
 		return nil, errorf(api.CodeInvalid, "consume", queue, "no handler")

@@ -25,7 +25,8 @@ const closeTimeout = 500 * time.Millisecond
 // that a reconnect publishes or settles a message twice.
 //
 // In a cluster with shards, a Conn sends each operation to the shard that owns its name. It
-// has a network connection and a session for each shard that it uses.
+// has a network connection and a session for each shard that it uses. A shard without a
+// leader does not delay the others. Callbacks keep their order only within a shard.
 type Conn struct {
 	opts       options
 	addrs      []string   // of the URL
@@ -66,7 +67,8 @@ type contact struct {
 // Dial connects to a cluster. url has the form ferry://host:port,host:port and lists one or
 // more nodes. With ferrys:// every connection uses TLS. With WithCredentials, url may be ""
 // for the URL in the file. Dial returns after the first node has answered, after all nodes
-// have refused the client with a final error, or when ctx ends.
+// have refused the client with a final error, or when ctx ends. If a node does not answer
+// within 250 ms, Dial also tries the next one. A reconnect does so after 500 ms.
 func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 	var o options
 	for _, opt := range opts {

@@ -56,6 +56,9 @@
 //   - Request and reply: [Conn.Request] and [Conn.Respond].
 //   - Acknowledging and publishing in one transaction: [Conn.NewTx].
 //   - Consuming in a loop or in batches: [Conn.Messages] and [Conn.ConsumeBatches].
+//   - Polling without a consumer: [Conn.Take] and [Conn.Settle].
+//   - Passing messages on to another system: [Conn.Stream] and [Conn.NewReceiver].
+//   - The properties of messages from AMQP: [WithEnvelopes].
 //   - Recurring messages: [Conn.Schedules].
 //   - Administration: [Conn.ChangeQueue], [Conn.Browse] and [Conn.Redrive].
 //   - A broker inside a test: [github.com/ferrymq/ferrymq/ferrytest].

@@ -35,6 +35,8 @@ func (e *Envelope) restore(stored []byte, queue string) { (*record.Envelope)(e).
 // Without this option the node fills in those three fields, and leaves the Envelope out. Values
 // of headers become text (tables and arrays JSON, bytes base64), the property reply-to becomes
 // the header "reply-to", and headers beyond MaxHeaders or MaxHeaderBytes are missing.
+//
+// Edits, moves and restores keep the envelope, with or without this option.
 func WithEnvelopes() Option { return func(o *options) { o.envelopes = true } }
 
 // enclose puts r into an envelope, whose properties take its headers, content type and

@@ -155,6 +155,48 @@ func ExampleConn_Request() {
 	}
 }
 
+// Poll for orders, and ack them by their handles. Any process can do that for the same queue.
+func ExampleConn_Take() {
+	ctx := context.Background()
+	conn, err := client.Dial(ctx, "ferry://127.0.0.1:7700")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	taken, err := conn.Take(ctx, "orders", client.TakeOptions{Max: 10, Wait: 20 * time.Second, Lease: time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
+	var acks []client.Settlement
+	for _, m := range taken { // none if the wait has passed
+		log.Printf("order %s", m.Body)
+		acks = append(acks, m.Handle.Ack())
+	}
+	errs, _ := conn.Settle(ctx, acks...)
+	if err := errors.Join(errs...); err != nil {
+		log.Print(err)
+	}
+}
+
+// Pass messages to a queue of any shard. If the process crashes before the ack, the deduplication
+// window of the target drops the second copy.
+func ExampleConn_Publish_acrossShards() {
+	ctx := context.Background()
+	conn, err := client.Dial(ctx, "ferry://127.0.0.1:7700")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	consumer, err := conn.Consume(ctx, "payments", func(ctx context.Context, d *client.Delivery) error {
+		_, err := conn.Publish(ctx, "shipping", client.Message{Body: d.Body, DedupID: d.ID.String()})
+		return err
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	<-consumer.Done()
+}
+
 // Send dead letters back to where they came from, fifty a second.
 func ExampleConn_Redrive() {
 	ctx := context.Background()

@@ -107,6 +107,8 @@ func (c *Conn) shardConnOfHandle(ctx context.Context, op string, group uint32) (
 
 // Settle settles up to 1,000 taken messages, which may be of several queues and shards and taken
 // through any connection. It continues after a lost connection without settling a message twice.
+// Unlike a Tx, it accepts an ack after the lease has run out, unless the message was delivered again, was
+// edited, has left its queue or belongs to a message group.
 //
 // errs has an entry for each item, nil if it has succeeded. The error of a lost lease Is ErrLeaseLost, and
 // that of a malformed handle or one of another cluster Is ErrInvalid. If no shard has answered, err is set

@@ -124,6 +124,11 @@ func (t Taker) String() string { return api.Taker(t).Text() }
 // writes no log entry, and the calls that have waited longest are served first. Take continues after a lost
 // connection without leasing further messages. If ctx ends while it is under way, the client gives the
 // messages back. It needs the right consume and machine version 3.
+//
+// If the user loses that right, the messages return to the queue without a failure, as they do after a
+// restore or a recovery. Above the shard's limit of unsettled takes, the error Is ErrBusy. An exclusive
+// queue serves one Take at a time, and none while it has a consumer. Take also gets requests: a queue
+// accepts them if it was polled in the last minute.
 func (c *Conn) Take(ctx context.Context, queue string, o TakeOptions) ([]Taken, error) {
 	if err := o.check(queue); err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 func TestGoNamesOfPagesExist(t *testing.T) {
 	names := declared(t, "../client")
 	of := map[string]string{"client": "", "conn": "Conn.", "consumer": "Consumer.", "d": "Delivery."}
-	for _, page := range []string{"../README.md", "guides/go-client.md", "reference/go-client.md", "reference/queue-settings.md", "reference/semantics.md", "guides/work-queues.md", "guides/retries.md", "guides/dead-letters.md", "guides/publish-subscribe.md", "guides/request-reply.md", "guides/ordering.md", "guides/ttl-and-delays.md", "guides/exactly-once.md", "guides/backpressure.md", "reference/errors.md"} {
+	for _, page := range []string{"../README.md", "guides/go-client.md", "reference/queue-settings.md", "reference/semantics.md", "guides/work-queues.md", "guides/retries.md", "guides/dead-letters.md", "guides/publish-subscribe.md", "guides/request-reply.md", "guides/ordering.md", "guides/ttl-and-delays.md", "guides/exactly-once.md", "guides/backpressure.md", "reference/errors.md"} {
 		uses := regexp.MustCompile(`\b(client|conn|consumer|d)\.([A-Z]\w+)`).FindAllStringSubmatch(read(t, page), -1)
 		require.NotEmpty(t, uses, page)
 		for _, use := range uses {

@@ -21,6 +21,9 @@ import (
 //   - An event has only numbers. Its texts and its session are in a source, which similar events of a block share.
 //   - The first event of a message has marks, by which a search finds it.
 //   - After loopAttempts deliveries of a message, an event that repeats is stored once and then counted in a loop.
+//
+// An event takes 40 bytes, and each ID of a message 16. An error text or an exchange takes about 130 bytes and
+// its text, unless it repeats.
 
 const (
 	textBytes     = 64  // average size of the details for each event
