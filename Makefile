@@ -21,6 +21,7 @@ ROUNDS    ?= 3
 BUDGET    ?= 1h
 given      = $(filter command line environment,$(origin $1))
 POWER     := $(if $(call given,ROUNDS),$(ROUNDS),200)
+DRAWN     := $(if $(call given,SEED),$(SEED),$(shell echo $$(($$(od -An -N3 -tu4 /dev/urandom) + 2))))
 MUTANTS   ?=
 CELLS     ?=
 PARALLEL  ?= 3
@@ -175,7 +176,7 @@ test-frameworks: $(OLD) ## job frameworks through restarts, a killed leader, an 
 	$(OLD_ENV) scripts/debian13.sh scripts/test-frameworks.sh '$(CELLS)'
 
 test-rabbitmq: ## compare SEEDS random AMQP programs with RabbitMQ 4, and through changes of the leader; move messages by shovel (root; in Debian 13)
-	scripts/debian13.sh scripts/test-rabbitmq.sh $(SEED) $(SEEDS)
+	scripts/debian13.sh scripts/test-rabbitmq.sh $(DRAWN) $(SEEDS)
 
 test-programs: SEEDS = 200
 test-programs: build $(OLD) ## compare SEEDS random AMQP programs on this build and the last release (1 min)
@@ -220,7 +221,7 @@ jepsen-shards: build ## six unequal nodes with shards: faults that overlap, full
 test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with a backlog (30 min; root); ROUNDS=n
 	runs=$$((($(POWER) + 39) / 40)); \
 	bin/ferry jepsen run --set backlog --nemesis power-loss-all,bit-rot --rounds $$runs --faults $$((($(POWER) + runs - 1) / runs)) \
-		--rate 400 --seed $(SEED) --dir build/power
+		--rate 400 --seed $(DRAWN) --dir build/power
 
 sim: ## simulate SEEDS clusters under faults, from SEED on; SEED=n without SEEDS replays one and prints its trace
 	@mkdir -p build
