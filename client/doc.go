@@ -76,3 +76,50 @@ package client
 //   - The outbox holds the operations that wait for the manager. The window limits the messages in flight.
 //   - To settle is to ack, nack or reject a delivery. Credit is how much the cluster may send a consumer ahead.
 //   - The machine version is the feature level of the cluster's state machine. It rises once all nodes support it.
+
+// The package speaks only the protocol of package transport, and knows nothing of replication or storage. Its files:
+//
+//   - conn.go: Conn, Dial and Close.
+//   - shardconn.go, router.go: the connection to one shard, and the choice of a name's shard.
+//   - layout.go: placing memory queues, and refusing operations that span shards.
+//   - window.go, status.go: state that all shard connections share.
+//   - manager.go: the goroutine that owns a shard's connection and session.
+//   - dialer.go, address.go, connect.go, link.go: finding a node and connecting to it.
+//   - silence.go, rest.go: noticing a frozen leader; delaying the reconnect of an idle client.
+//   - credentials.go, login.go, lockout.go: credentials, TLS and login.
+//   - session.go, attach.go, receive.go: numbering operations, attaching the session, handling answers.
+//   - end.go, fixed.go: ending the session; a Conn that ends with its session.
+//   - call.go, outbox.go, sendqueue.go, repeat.go: publishing in order, and repeating after busy.
+//   - consumer.go, delivery.go, lease.go, prefetch.go: consumers, lease renewal and prefetch.
+//   - receiver.go, stream.go: deliveries without a handler, in batches or as they arrive.
+//   - timelimit.go, batchhandler.go, hook.go: time limits, batch handlers and hooks.
+//   - take.go, handle.go, settlement.go, watch.go: leasing messages without a consumer, and long polling.
+//   - tx.go, settle.go: settling and publishing in one step.
+//   - request.go, response.go, inbox.go: request and reply.
+//   - control.go: all other numbered operations.
+//   - rpc.go, query.go: reads and pings, which need no session.
+//   - admin.go, queuelist.go, ifmissing.go, queueoptions.go, amend.go, browse.go, redrive.go, schedule.go:
+//     managing queues, messages and schedules.
+//   - access.go, identity.go, awskeys.go, connections.go, cluster.go, shard.go, info.go: managing users and the
+//     cluster.
+//
+// A Conn has one manager for each shard, and one notifier that runs the callbacks of asynchronous calls. Each
+// connection to a node has two goroutines beside those of transport. A consumer has one goroutine for each
+// handler that may run at the same time. Close ends them all, and waits for those that run no user code.
+//
+// A change must preserve these rules:
+//
+//   - An operation gets its number when it is first sent. Before that, it can be withdrawn. After that, the client
+//     can only ask for its outcome, under the same number.
+//   - If a caller stops waiting, its operation stays in the session until it is answered. The client tells the
+//     cluster up to which number it has all answers, so it must not skip one.
+//   - An answer of the state machine is final. A refusal by a node is final only if the operation was sent once.
+//   - If a Tx or Reply fails, the client does not repeat its acks separately. That would ack a request whose reply
+//     was lost.
+//   - A shard sends the response to a request once, and only to an attached session. So the client asks for
+//     responses again after every attach, even on the same connection.
+//   - Delivering a result may end the caller's context. So a caller checks for a result once more before it
+//     reports an unknown outcome.
+//   - A consumer may have two numbers in the cluster for a moment, because its prefetch cannot be changed below
+//     machine version 3.
+//   - With shards, an expired session is opened again under the same ID.

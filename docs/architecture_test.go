@@ -27,10 +27,10 @@ func TestFunctionsOfArchitecture(t *testing.T) {
 	}
 }
 
-// TestClientFilesOfArchitecture checks that the files in the map of the Go client exist.
-func TestClientFilesOfArchitecture(t *testing.T) {
-	_, section, _ := strings.Cut(read(t, "internals/architecture.md"), "\n## Inside the Go client\n")
-	files := regexp.MustCompile("`(\\w+\\.go)`").FindAllStringSubmatch(section, -1)
+// TestFilesOfTheClientsMap checks that the files in the map of the Go client exist.
+func TestFilesOfTheClientsMap(t *testing.T) {
+	_, section, _ := strings.Cut(read(t, "../client/doc.go"), "Its files:\n")
+	files := regexp.MustCompile(`(\w+\.go)\b`).FindAllStringSubmatch(section, -1)
 	require.Greater(t, len(files), 40, "files were not found")
 	for _, file := range files {
 		assert.FileExists(t, "../client/"+file[1])
