@@ -11,6 +11,11 @@ import (
 // Open and Attach, and all three share one log entry. The answer to the operation counts only if that Attach succeeds.
 // Otherwise it may just reflect the missing session, or a node's outdated rights, and the operation is sent again
 // under its number after the next Attach.
+//
+// If a failover loses the answers, Open is repeated, and the session's stored result prevents a duplicate. But
+// if the user loses a right just then, or the shard loses its state, the session is opened anew, and the
+// operation can be applied twice. Reporting every missing session as an unknown outcome would close new
+// connections at each failover.
 
 // aheadMax limits the bytes of such an operation. A large one could make the Attach time out.
 const aheadMax = 64 << 10

@@ -11,6 +11,8 @@ import (
 // a message is published, and may change it. A handler hook wraps the handler of a consumer. OnSettle
 // observes the settles of one delivery.
 //
+// The ack comes after the handler has returned, so a handler hook cannot see it. That is why OnSettle exists.
+//
 // Publish and the other calls enter this file only if a hook is set, and pass messages by value. So a
 // Conn without hooks copies and allocates nothing for them.
 

@@ -41,7 +41,8 @@ const versionHash = 5
 // versionNoneWaiting is the first machine version with IfNoneWaiting.
 const versionNoneWaiting = 6
 
-// versionAhead is the first machine version with command.Version.OpensWithOperation.
+// versionAhead is the first machine version with command.Version.OpensWithOperation. An older leader does
+// not check the publish of an unknown session against held queues.
 const versionAhead = 8
 
 // versionStreams is the first machine version with SetCredit and sole consumers.

@@ -34,6 +34,9 @@ import (
 //
 // A message's ID has the index of its entry, and an uncommitted entry may have another message under the
 // same ID. So a copy lends from its log only up to the index that both copies share (sharedWith).
+//
+// The founder waits for a silent node even in a memory shard, because that node would delete the last intact
+// copy on its return.
 
 // Loan asks another copy for the records of messages.
 type Loan struct {

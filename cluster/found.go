@@ -20,6 +20,8 @@ import (
 //
 // A founder never starts a shard empty if the shard must have data (Shard.NeedsSource), nor main if its
 // source is damaged. A replica that gets no first snapshot has no voters, and so never leads.
+//
+// A founder notes the generation before it starts, and never starts it twice: that could make two groups.
 
 // droppedNamed is how many dropped queues a note names, and how many queues with lost messages get a note.
 const droppedNamed = 20

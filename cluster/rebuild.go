@@ -16,6 +16,9 @@ import (
 // A replica wipes its state and joins again under a new server ID if its state differs
 // from the others', or if it cannot follow its leader. In both cases, a majority of the
 // replicas must have a correct state, because the node gets its new state from them.
+//
+// With a layout, the node's other replicas, its links and its clients stay meanwhile. Without one, the node is
+// rebuilt as a whole, which keeps its IDs and its directory readable for older releases.
 
 // errDiverged means that the state of this replica differs from a majority's.
 var errDiverged = errors.New("the state differs from the majority")

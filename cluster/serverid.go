@@ -17,6 +17,8 @@ import (
 //
 // Links and discovery know only the first form. Releases up to machine version 2 cannot read the
 // second, so it is used only in a cluster with a layout.
+//
+// The suffix is random. A counter would be shorter, but an old copy of the directory would use a number twice.
 
 // idSuffix is the length of a separator and 8 hexadecimal digits.
 const idSuffix = 9

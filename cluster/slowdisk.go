@@ -11,6 +11,10 @@ import (
 // Raft's timeouts assume that a write takes no time. But its main loop answers no request while it
 // writes, and an election needs ten flushes in a row. This file keeps a slow disk from counting as a
 // dead node.
+//
+// A replica makes its election timeout as long as an election on its own disk. Raft's leader lease cannot change
+// while it runs, so a follower answers heartbeats while it writes. A vote must still arrive within 10 s, which
+// allows flushes of about 1.5 s.
 
 const (
 	// electionWrites is the length of an election in writes of the stable store. First the candidate and

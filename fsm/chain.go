@@ -17,6 +17,9 @@ import (
 //
 // A session can have any number of chains. They need no state of their own, because the session stores the
 // result of each operation until its client has received it.
+//
+// Ordered operations do not solve this. They are all or nothing, so a batch above the limit of its queue would
+// never pass. They also have one order for a whole session, so one full queue would disturb every other.
 
 // checkChain returns why a publish cannot continue its chain, or an empty result if it can. A predecessor
 // of 0 begins a chain. A predecessor without a stored result stops the chain: a node has refused that

@@ -18,6 +18,11 @@ import (
 //     attempts count as forgotten, so failedAttempts stays right. Nothing else shortens a stored history.
 //
 // The sizes decide results, so they change only with the machine version. They depend only on what a snapshot has.
+//
+// The budget cannot follow a node's memory, because all replicas must keep the same attempts. The short history
+// is outside of it, or many plain rejects would take the details of all other queues. Histories count neither
+// for the alarm backlog nor for the capacity that a restore needs: an alarm would stop the neighbours and not
+// the failures, and would refuse data that an older release has accepted.
 
 const (
 	historyMax       = 16 << 20

@@ -5,6 +5,18 @@ import "github.com/ferrymq/ferrymq/fsm/pages"
 // The sums of memory.go, history.go and deathsahead.go count each message with its unpacked size, which snapshots
 // and older builds need. This file counts how much less the messages in packed pages take. That differs a little
 // between replicas, and after a restore, so Apply must never read it.
+//
+// The unpacked size plans disk space, because a snapshot has each letter in full. The packed size decides holds
+// and alarms, from machine version 9 on. Leases, retries and delayed messages change in random order, so they
+// are not packed.
+//
+// No hold keeps a message from expiring, or from following its group to the dead-letter queue. So it is charged
+// in advance: 40 bytes if its letter will be packed, and otherwise the whole letter.
+//
+// Each message group, tenant and priority has its own map, whose pages are often too empty to pack. So packed
+// letters wait while such a target, or one with unique jobs, is held for memory. That applies to a redrive too,
+// and during an alarm. It also applies once 1,024 messages of the target stand behind newer ones, because each
+// takes 36 bytes in the index of IDs.
 
 // savings are the bytes by which MessageMemory, HistoryMemory and DeathsAhead are below the unpacked sizes.
 type savings struct {

@@ -21,6 +21,9 @@ import (
 //     "poisons" the store: every later call fails, and the node is told to exit.
 //
 // deadlineLog and deadlineStable send each method of raft's stores through a guard.
+//
+// Raft panics if it cannot store a term or read a committed entry. It never gets these two errors: the replica
+// stops instead, so the process ends in order.
 
 // guard calls a library in its own goroutines and gives up when a call exceeds the
 // deadline. A goroutine in a hung system call cannot be stopped: it stays behind, and

@@ -29,7 +29,8 @@ const OpenBodiesMax = 16
 //     least recently is closed.
 //   - A delivery, a transfer or a backup may still read a file after its removal, and readers are never
 //     closed. So a file that has a reader is only renamed to a temporary name. It is deleted when the
-//     garbage collector has freed the reader, which a weak pointer shows.
+//     garbage collector has freed the reader, which a weak pointer shows. Counting references would put work
+//     and the risk of a leak on each path of a delivery.
 type openBodies struct {
 	remover      *remover      // frees the space of deleted files with pauses, so that the log is not delayed
 	sharing      sharing       // gives this store its part of OpenBodiesMax, which the stores of a node share

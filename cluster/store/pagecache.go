@@ -11,6 +11,11 @@ import (
 //
 // Body files stay. Each of their records will be read, and the records of many queues are interleaved,
 // so a consumer would need one disk access for each message.
+//
+// The price is new memory for each write, which slows down a backlog that grows fast. The cache is in no pool of
+// the budget, and counts for no alarm. A file is synced every 4 MiB while it is written, so the kernel can
+// reclaim nearly all of its pages at once. A cached copy hides damage on the disk, so the background check drops
+// each part of a file just before it reads it.
 
 // cacheStep is the size of the parts of a file that enter and leave the page cache together.
 const cacheStep = 1 << 20

@@ -31,6 +31,8 @@ var zeroBlock [zerosWrite]byte
 //
 // Durability never depends on the zeros. They are written only after the last commit, where raft-wal
 // expects zeros anyway, and never make a file longer. The zero value writes nothing.
+//
+// Files get none on Btrfs, ZFS and bcachefs, which never overwrite, or on other systems than Linux.
 type zerosAhead struct {
 	size    int64 // of the file when it was opened
 	end     int64 // of the zeros that were written

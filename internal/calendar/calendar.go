@@ -1,6 +1,7 @@
 // Package calendar calculates the due times of a schedule, from a cron expression in a time zone
 // or from an interval. It never reads a clock. The state machine must not use it, because the
-// time-zone data of two nodes may differ.
+// time-zone data of two nodes may differ. Expressions are matched in UTC and then moved into their zone, so
+// the rules for summer time need no memory of the last run.
 //
 // Where to start reading:
 //

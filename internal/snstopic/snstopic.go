@@ -4,6 +4,9 @@
 // A topic is a direct exchange with the label Label. A subscription is a binding with the key that Key returns, and
 // its attributes as arguments. A binding cannot change, so a change adds one with the next revision and then removes
 // the others. Of several with one key, the one with the highest revision counts.
+//
+// The key is a hash of topic and queue, and only that queue's binding gives it a filter. Otherwise any
+// subscriber could silence another.
 package snstopic
 
 import (

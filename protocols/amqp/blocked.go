@@ -20,6 +20,10 @@ import (
 // A hold depends on the bindings, the headers and on whether the publisher is a worker, so only the leader knows
 // which publishes it refuses. The door asks it, without the body, but only while the pool is short and
 // the shard blocks some connection, or if a producer's publish alone needs more than all blocked ones may keep.
+//
+// The pool is short when blocked publishes use 1/16 of it, or half of it is used. A publish that passes then
+// pays one more log entry. A blocked publish counts once, not twice. If those that were already read use more
+// than half of the pool, others may overdraw it by that excess, up to half of its size.
 
 const (
 	// smallBytes is the memory of a publish that seldom has to yield, if it is the only one of its connection.

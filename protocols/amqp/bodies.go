@@ -16,6 +16,8 @@ import (
 // cannot take that message back. But it is leased until it is written, also without acks, so the cluster has
 // its body. When others need the memory, the writer sheds the body, and loads it again once the client reads.
 // Messages that have not reached the writer are shed by package basic, which gives them back to the cluster.
+//
+// Sending the next message only after an ack would stop a consumer that collects a batch before it acks.
 
 const (
 	// partBytes is the size of the writes of a shared body, and so what a busy worker holds after shedding.

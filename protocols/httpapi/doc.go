@@ -2,6 +2,11 @@
 // describe. It translates each request into calls of the Go client. It has no queue logic, no
 // rights and no state of its own; package door logs callers in and limits them.
 //
+// The door refuses what it would have to ignore or change: an unknown field, null, invalid UTF-8, and an
+// Idempotency-Key for a queue without a deduplication window. The caller would otherwise rely on something that
+// did not happen. A batch whose messages all fail alike gets the status of that error, so that curl --fail
+// notices.
+//
 // Start reading at the table in routes.go. A route names the fields that it accepts (fields.go).
 // query.go and json.go read those, and refuse everything else before a handler runs. The handlers
 // are in queues.go, topics.go, publish.go and leases.go.

@@ -19,6 +19,10 @@
 //   - errors.go chooses SQS's code for an error of the broker.
 //
 // The door accepts what Amazon accepts, unless that would claim a protection that is not there.
+// So a queue named *.fifo without a deduplication window refuses messages, whose IDs it would ignore. A batch
+// whose entries are all refused for one temporary cause fails as a whole, because SDKs repeat requests but never
+// entries. The Query form has its own decoder, because net/url builds all parameters before a limit can be
+// checked.
 //
 // The package is a part of the program, not of the library: its API may change in any release. To run a
 // broker in a test, use package ferrytest.

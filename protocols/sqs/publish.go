@@ -21,6 +21,12 @@ import (
 
 // A publish reads the keys of its topic from the leader, so it reaches every subscription that was confirmed before.
 // It evaluates their filters, and commits one routed message for each form in use. So all queues get it, or none does.
+//
+// A cache would miss a new subscription, and the list of bindings hides the queues of other users, so the keys
+// have a query of their own. It also returns the delay of each queue, so no subscription has a copy that could
+// be out of date. With a route for each form, a full queue and the retries of an SDK would put further copies
+// into the healthy queues. A FIFO topic hashes its name into the deduplication ID, because two topics may share
+// a queue.
 
 const (
 	// smallPublishBytes is the size up to which the memory of a request's socket covers its copies.

@@ -18,6 +18,9 @@ import (
 //   - While a session has a loader, all its output goes through it, so that the output stays in order.
 //   - The loader ends when it has nothing left, and the link's goroutine takes over again.
 //   - A node that needs the results of all sessions in order (peer.oneOrder) gets one loader for the whole group.
+//
+// A link reads only two records at a time, because more would take IOPS from the log. Letting the other node ask
+// for them would cost a round trip for each.
 
 // linkReadsMax limits the reads for a link at the same time. More would take the disk's IOPS from the log.
 const linkReadsMax = 2

@@ -20,6 +20,9 @@ import (
 //   - the queues with more than their share of leases. SQS workers fail by never acking.
 //
 // The paced queues share one trickle of untried messages, which slows as the shortage grows.
+//
+// The leader measures the sum, because a forecast for each queue misses a load that is spread over many. Pacing
+// needs a log entry, because the state machine delivers. A pause would need an operator to end it.
 
 const (
 	marginPart     = 4 // of the leases and retries: a snapshot copies so much of them

@@ -6,6 +6,9 @@
 // The replica of a follower is late, so the leader of the queue's shard decides. The package only
 // reads the state. It never checks a right, and knows no connection of a client.
 //
+// The leader confirms its leadership with a majority only before it answers "empty" to a watch that does not
+// wait. A stale "there are messages" does no harm, because the take that follows goes through the log.
+//
 //   - set.go has the watches of one connection, and their limits.
 //   - shard.go takes a watch to the leader of its shard, and ends it when the leader changes.
 //   - relay.go has both halves of the way between two nodes.

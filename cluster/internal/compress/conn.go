@@ -4,6 +4,9 @@
 // it resembles the ones before it. The package knows nothing of what it carries, and never decides
 // whether a connection is compressed: package link does.
 //
+// Compressed log entries would be a new format for every reader of the log. The price of compressing connections
+// is that a leader compresses each entry once for each follower.
+//
 // Each write becomes one or more chunks, big endian:
 //
 //	stored:       | length u16 | 0 u16 | the bytes |

@@ -41,6 +41,10 @@ import (
 // Controller.ask sends each of them a question about the shard, and returns a survey: the Reports of the nodes
 // that answer, and the names of the silent ones. Report.Best is the end of a node's newest log of the shard, and
 // has the Index 0 if the node has no data. survey.best returns the Report with the newest data of all.
+//
+// Silence starts no recovery of a memory shard: a silent node may still have everything, and may be a majority
+// with another silent one. After 30 s of a recovery, one silent node of at least three may be left out, because
+// it is no majority alone.
 
 const (
 	// founderWait is how long a generation that is not open may lack both a leader and a busy

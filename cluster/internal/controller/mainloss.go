@@ -21,6 +21,9 @@ import (
 //  3. It makes a layout that says so (NewMain), and the other nodes take it for its high revision.
 //
 // Before the founder starts, it waits until the old replicas of main have stopped for ever (RetiredMain).
+//
+// All this happens while the other nodes run. Converting the directory offline would publish the high revision
+// first, and newer layouts on the other nodes would lose against it.
 
 // The lost nodes may have used revisions and group numbers that no survivor knows. So the new layout skips
 // at least this many of each.

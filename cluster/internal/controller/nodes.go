@@ -21,6 +21,9 @@ import (
 //
 // A node enlists to get into the layout. A draining node gives its replicas away and gets no new ones. A
 // node that is being removed (remove.go) also leaves the layout once no shard lists it.
+//
+// A node with an empty directory takes the place of its old one, but only a removal bans the old directory.
+// Otherwise one rollout with a wrong volume would end every shard whose replicas were all on those nodes.
 
 // addMembers makes the first layout from the members of main.
 func (c *Controller) addMembers(ctx context.Context, edit *layout.Layout) error {

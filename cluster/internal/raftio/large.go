@@ -16,6 +16,10 @@ import (
 // thousands for the state machine. With entries of many megabytes, that would exhaust the memory. So the
 // log gives raft only a placeholder for a large entry, its head. The data is loaded at the two places
 // where an entry leaves raft: in the transport (loadingTransport), and in the state machine (Log.Load).
+// Smaller batches would slow down small messages, and not limit that queue.
+//
+// A follower's disk must write 16 MiB well within the heartbeat timeout. bbolt writes a large entry again with
+// each of the next few, so it does not suit large messages.
 //
 // A head is an entry without data, with these Extensions. It is never stored or sent.
 //

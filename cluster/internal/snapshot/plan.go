@@ -36,6 +36,9 @@ import (
 // refuses, but would have enough space afterwards, it gets the snapshot without the bodies of the entries
 // after the end of its log. Its compactor then frees the space, and fetches these bodies like those of a
 // lost file. They were committed without the receiver, so a majority has them meanwhile.
+//
+// The nodes compare records, because each begins new files by its own memory and snapshots. Recording these
+// boundaries in the log would make the files equal only until one node has shrunk or repaired a file.
 type bodyPlanner struct {
 	ctx   context.Context
 	peers *link.Peers // nil: the receiver cannot be asked
