@@ -52,7 +52,7 @@ func (a advice) fault() string {
 
 func TestAdviceSaysWhatItDestroysAndQuotesNames(t *testing.T) {
 	all := slices.Concat(adviceOfProgram(t), linesOf(t, "console/web/*.html", ""), linesOf(t, "docs/operations/monitoring/ferry.rules.yml", ""),
-		linesOf(t, "docs/operations/monitoring.md", ""), linesOf(t, "docs/reference/server.md", ""), linesOf(t, "docs/reference/first-users.md", ""),
+		linesOf(t, "docs/operations/monitoring.md", ""), linesOf(t, "docs/reference/server.md", ""), linesOf(t, "docs/reference/image.md", ""),
 		linesOf(t, "docs/operations/clustering.md", ""))
 	destructive := 0
 	for _, a := range all {
