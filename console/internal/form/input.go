@@ -86,7 +86,8 @@ func Parse[T any](in *Input, name string, parse func(string) (T, error)) (v T) {
 
 // CompareWith adds a mistake for each field that both the user and someone else have changed. now is
 // the form with the values that are stored now. Form.Keep returns these to the browser, so a second
-// attempt replaces them.
+// attempt replaces them. For a schedule or a dead-letter exchange, a change that comes between this check
+// and the save is missed.
 func (in *Input) CompareWith(now *Form) {
 	for _, x := range now.fields() {
 		if was := WasPrefix + x.Name; in.values.Has(was) && in.Changed(x.Name) && x.Was != in.Exact(was) && x.Was != in.Exact(x.Name) {

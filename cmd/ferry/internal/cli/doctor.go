@@ -25,7 +25,8 @@ func (a *app) doctor() *cobra.Command {
 			"was found, 13 the node was removed from its cluster.\n\n" +
 			"--removed is for start scripts, and reads only a few small files. Its exit code is 0 only if the\n" +
 			"node was removed and the cluster has all its data, so that the directory can be emptied. A node\n" +
-			"that was down during its removal learns of it at its next start.",
+			"that was down during its removal learns of it at its next start. The cluster cannot confirm\n" +
+			"that it has the data while another node runs under the same name.",
 		Example: "  ferry doctor --data /var/lib/ferry",
 	}
 	data := c.Flags().String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
