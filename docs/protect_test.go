@@ -26,6 +26,6 @@ func TestEveryPageHasTheSamePolicyProtect(t *testing.T) {
 			}
 		}
 	}
-	assert.ElementsMatch(t, []string{"../README.md", "guides/policies.md", "../cmd/ferry/internal/cli/testdata/help.golden"}, found,
+	assert.ElementsMatch(t, []string{"guides/policies.md", "../cmd/ferry/internal/cli/testdata/help.golden"}, found,
 		"other pages link to guides/policies.md")
 }
