@@ -52,7 +52,7 @@ fi
 for package; do
 	if ! (get "${package%/}") >"$dir/log" 2>&1; then
 		cat "$dir/log"
-		echo "test-get: FAILED: $package (see \"Releases\" in CONTRIBUTING.md)"
+		echo "test-get: FAILED: $package (see docs/internals/releasing.md)"
 		exit 1
 	fi
 done
