@@ -57,10 +57,57 @@ type rows struct {
 	skipping     bool // the results of reads are not used, so nothing is allocated for them
 
 	// The last row of each kind.
-	message               [18]int64
-	death, origin         [8]int64
-	firstAttempt, attempt [6]int64
+	message               [messageColumns]int64
+	death, origin         [deathColumns]int64
+	firstAttempt, attempt [attemptColumns]int64
 }
+
+// The columns of a message's row.
+const (
+	colIndex = iota
+	colPosition
+	colSize
+	colWall
+	colLastToken
+	colExpires
+	colEntered
+	colMoved
+	colDelayEnded
+	colForgotten
+	colHistory // the number of attempts that follow
+	colHas     // the optional parts
+	colAttempts
+	colFailures
+	colSubqueue
+	colAt
+	colLastEnd
+	colFlags
+	messageColumns
+)
+
+// The columns of a death's row.
+const (
+	colDeathAt = iota
+	colDeathError
+	colDeathAttempts
+	colDeathFailures
+	colDeathReason
+	colDeathQueue
+	colDeathForgotten
+	colDeathHistory // the number of attempts that follow
+	deathColumns
+)
+
+// The columns of an attempt's row.
+const (
+	colAttemptAt = iota
+	colAttemptToken
+	colAttemptSession
+	colAttemptConsumer
+	colAttemptError
+	colAttemptQueue
+	attemptColumns
+)
 
 // The optional parts of a message.
 const (
@@ -89,10 +136,26 @@ func (r *rows) putMessage(m *message) {
 	}
 	has := bitIf(m.more != nil, hasMore) | bitIf(x.death != nil, hasDeath) | bitIf(x.origin != nil, hasOrigin) |
 		bitIf(x.inCrash, hasCrash) | bitIf(m.isRefused(), hasRefusal)
-	r.put(r.message[:],
-		int64(m.index), int64(m.position), int64(m.size), m.wall.int64(), int64(m.lastToken), m.expires.int64(),
-		entered, x.moved, x.delayEnded, int64(x.forgotten), int64(len(x.history)), has,
-		int64(m.attempts), int64(m.failures), int64(m.subqueue), m.at.int64(), int64(m.lastEnd), int64(m.flags))
+	r.put(r.message[:], []int64{
+		colIndex:      int64(m.index),
+		colPosition:   int64(m.position),
+		colSize:       int64(m.size),
+		colWall:       m.wall.int64(),
+		colLastToken:  int64(m.lastToken),
+		colExpires:    m.expires.int64(),
+		colEntered:    entered,
+		colMoved:      x.moved,
+		colDelayEnded: x.delayEnded,
+		colForgotten:  int64(x.forgotten),
+		colHistory:    int64(len(x.history)),
+		colHas:        has,
+		colAttempts:   int64(m.attempts),
+		colFailures:   int64(m.failures),
+		colSubqueue:   int64(m.subqueue),
+		colAt:         m.at.int64(),
+		colLastEnd:    int64(m.lastEnd),
+		colFlags:      int64(m.flags),
+	})
 	r.putAttempts(x.history)
 	if x.death != nil {
 		r.putDeath(r.death[:], &x.death.Death)
@@ -105,14 +168,30 @@ func (r *rows) putMessage(m *message) {
 func (r *rows) getMessage() message {
 	v := r.get(r.message[:])
 	m := message{
-		index: uint64(v[0]), position: uint32(v[1]), size: uint32(v[2]), wall: millisOf(v[3]), lastToken: uint64(v[4]), expires: millisOf(v[5]),
-		attempts: uint32(v[12]), failures: uint32(v[13]), subqueue: uint32(v[14]), at: millisOf(v[15]), lastEnd: api.Cause(v[16]), flags: flags(v[17]),
+		index:     uint64(v[colIndex]),
+		position:  uint32(v[colPosition]),
+		size:      uint32(v[colSize]),
+		wall:      millisOf(v[colWall]),
+		lastToken: uint64(v[colLastToken]),
+		expires:   millisOf(v[colExpires]),
+		attempts:  uint32(v[colAttempts]),
+		failures:  uint32(v[colFailures]),
+		subqueue:  uint32(v[colSubqueue]),
+		at:        millisOf(v[colAt]),
+		lastEnd:   api.Cause(v[colLastEnd]),
+		flags:     flags(v[colFlags]),
 	}
-	has := v[11]
+	has := v[colHas]
 	if has&hasMore == 0 {
 		return m
 	}
-	x := more{moved: v[7], delayEnded: v[8], forgotten: uint32(v[9]), history: r.getAttempts(v[10]), inCrash: has&hasCrash != 0}
+	x := more{
+		moved:      v[colMoved],
+		delayEnded: v[colDelayEnded],
+		forgotten:  uint32(v[colForgotten]),
+		history:    r.getAttempts(v[colHistory]),
+		inCrash:    has&hasCrash != 0,
+	}
 	var died, origin api.Death
 	if has&hasDeath != 0 {
 		died = r.getDeath(r.death[:])
@@ -124,7 +203,7 @@ func (r *rows) getMessage() message {
 		return m
 	}
 	if has&hasDeath != 0 {
-		x.death = &death{Death: died, entered: v[6], refused: has&hasRefusal != 0}
+		x.death = &death{Death: died, entered: v[colEntered], refused: has&hasRefusal != 0}
 	}
 	if has&hasOrigin != 0 {
 		x.origin = new(origin)
@@ -134,15 +213,31 @@ func (r *rows) getMessage() message {
 }
 
 func (r *rows) putDeath(last []int64, d *api.Death) {
-	r.put(last, d.AtMs, r.number(d.Error), int64(d.Attempts), int64(d.Failures),
-		r.number(d.Reason), r.number(d.Queue), int64(d.Forgotten), int64(len(d.History)))
+	r.put(last, []int64{
+		colDeathAt:        d.AtMs,
+		colDeathError:     r.number(d.Error),
+		colDeathAttempts:  int64(d.Attempts),
+		colDeathFailures:  int64(d.Failures),
+		colDeathReason:    r.number(d.Reason),
+		colDeathQueue:     r.number(d.Queue),
+		colDeathForgotten: int64(d.Forgotten),
+		colDeathHistory:   int64(len(d.History)),
+	})
 	r.putAttempts(d.History)
 }
 
 func (r *rows) getDeath(last []int64) api.Death {
 	v := r.get(last)
-	return api.Death{AtMs: v[0], Error: r.text(v[1]), Attempts: uint32(v[2]), Failures: uint32(v[3]),
-		Reason: r.text(v[4]), Queue: r.text(v[5]), Forgotten: uint32(v[6]), History: r.getAttempts(v[7])}
+	return api.Death{
+		AtMs:      v[colDeathAt],
+		Error:     r.text(v[colDeathError]),
+		Attempts:  uint32(v[colDeathAttempts]),
+		Failures:  uint32(v[colDeathFailures]),
+		Reason:    r.text(v[colDeathReason]),
+		Queue:     r.text(v[colDeathQueue]),
+		Forgotten: uint32(v[colDeathForgotten]),
+		History:   r.getAttempts(v[colDeathHistory]),
+	}
 }
 
 // putAttempts stores a history. Its first attempt is compared with the first one of the last history.
@@ -151,7 +246,14 @@ func (r *rows) putAttempts(all []api.Attempt) {
 	r.attempt = r.firstAttempt
 	for i := range all {
 		a := &all[i]
-		r.put(r.attempt[:], a.AtMs, int64(a.Token), r.sessionNumber(&a.Session), int64(a.Consumer), r.number(a.Error), r.number(a.Queue))
+		r.put(r.attempt[:], []int64{
+			colAttemptAt:       a.AtMs,
+			colAttemptToken:    int64(a.Token),
+			colAttemptSession:  r.sessionNumber(&a.Session),
+			colAttemptConsumer: int64(a.Consumer),
+			colAttemptError:    r.number(a.Error),
+			colAttemptQueue:    r.number(a.Queue),
+		})
 		if i == 0 {
 			r.firstAttempt = r.attempt
 		}
@@ -170,15 +272,21 @@ func (r *rows) getAttempts(n int64) (all []api.Attempt) {
 			r.firstAttempt = r.attempt
 		}
 		if !r.skipping {
-			all[i] = api.Attempt{AtMs: v[0], Token: uint64(v[1]), Consumer: uint32(v[3]), Error: r.text(v[4]), Queue: r.text(v[5])}
-			copy(all[i].Session[:], r.text(v[2]))
+			all[i] = api.Attempt{
+				AtMs:     v[colAttemptAt],
+				Token:    uint64(v[colAttemptToken]),
+				Consumer: uint32(v[colAttemptConsumer]),
+				Error:    r.text(v[colAttemptError]),
+				Queue:    r.text(v[colAttemptQueue]),
+			}
+			copy(all[i].Session[:], r.text(v[colAttemptSession]))
 		}
 	}
 	return all
 }
 
 // put appends a row, and makes it the last one of its kind.
-func (r *rows) put(last []int64, row ...int64) {
+func (r *rows) put(last, row []int64) {
 	var mask uint64
 	for i, v := range row {
 		if v != last[i] {
