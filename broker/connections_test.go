@@ -71,8 +71,8 @@ func TestConsumersAreListedWithTheirClients(t *testing.T) {
 				a.Connection == 0 || a.Addr == "" || a.Work.Settled != 0 {
 				t.Errorf("the sleeper: %+v", a)
 			}
-			if held := time.Since(time.UnixMilli(a.HeldSinceMs)); held < 29*time.Second || held > 32*time.Second {
-				t.Errorf("the sleeper holds its message for %v", held)
+			if age := time.Since(time.UnixMilli(a.HeldSinceMs)); age < 29*time.Second || age > 32*time.Second {
+				t.Errorf("the sleeper holds its message for %v", age)
 			}
 			if b.Name != "worker" || b.Node != "b" || b.Held != 0 || b.HeldSinceMs != 0 {
 				t.Errorf("a consumer without messages: %+v", b)
@@ -162,7 +162,7 @@ func TestClosedConnectionLosesItsMessagesAtOnce(t *testing.T) {
 		stuck, other := named(t, p.b, 1, "stuck"), named(t, p.a, 2, "other")
 		stuck.create("q")
 		stuck.consume("q", 1)
-		stuck.wantCode(stuck.publish("q", "held"), api.CodeOK)
+		stuck.wantCode(stuck.publish("q", "leased"), api.CodeOK)
 		stuck.delivery()
 		other.consume("q", 1)
 		target := other.connections().Connections[1]
@@ -175,7 +175,7 @@ func TestClosedConnectionLosesItsMessagesAtOnce(t *testing.T) {
 		if f := closeIt("b", target.Number); f.Op != transport.OpQueryReply {
 			t.Fatalf("%v: %s", f.Op, f.Payload)
 		}
-		if d := other.delivery(); bodyOf(t, d) != "held" || d.Failures != 0 || d.Attempt != 2 {
+		if d := other.delivery(); bodyOf(t, d) != "leased" || d.Failures != 0 || d.Attempt != 2 {
 			t.Errorf("%+v", d)
 		}
 		if took := time.Since(begin); took > 2*time.Second {

@@ -290,9 +290,9 @@ func TestExplainBreakers(t *testing.T) {
 		near.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: near.header(), Queue: "q", Settings: api.QueueSettings{Breaker: true}})
 		broken.consume("q", 7)
 		near.wantCode(near.publish("q", "1", "2", "3", "4", "5"), api.CodeOK)
-		var held []transport.Delivery
+		var leased []transport.Delivery
 		for range 5 {
-			held = append(held, broken.delivery())
+			leased = append(leased, broken.delivery())
 		}
 		fail := func(ds ...transport.Delivery) {
 			items := settlesOf(api.ActionNack, ds...)
@@ -308,7 +308,7 @@ func TestExplainBreakers(t *testing.T) {
 			return reply.Reasons[slices.Index(kinds, kind)]
 		}
 		const why = " in 1s: 5 of the last 5 attempts failed, 5 in a row because of another service; last error: no route"
-		fail(held...)
+		fail(leased...)
 		require.Equal(t, "the circuit breaker is open, and sends the next probe"+why, reason(api.ExplainBreakerOpen).Text)
 
 		// Another consumer acks between the failures, so only the breaker of the broken one opens.

@@ -137,7 +137,7 @@ func waitingText(y *fsm.ExplainedCause) string {
 			"Celery tasks that wait for a countdown and hidden SQS messages are leased too",
 			api.Count(y.Count, "tenant"), api.Count(y.Of, "leased message"), y.Name)
 	case api.ExplainTaken:
-		return "messages are held by " + api.Count(y.Count, "take") + " until they are settled or their leases run out; the oldest is a " + y.Taker.Text()
+		return "messages are leased to " + api.Count(y.Count, "take") + " until they are settled or their leases run out; the oldest is a " + y.Taker.Text()
 	case api.ExplainScheduled:
 		return api.Count(y.Count, "message") + " scheduled for later"
 	case api.ExplainRetrying:

@@ -144,15 +144,15 @@ func TestCommitUnderBacklogAlarm(t *testing.T) {
 	for name, filter := range map[string]string{"s1": ">", "s2": ">", "s3": "other"} {
 		near.wantCode(near.send(transport.OpSubscribe, transport.Subscribe{OpHeader: near.header(), Topic: "t", Filter: filter, Queue: name}), api.CodeOK)
 	}
-	held := map[*testClient][]transport.Delivery{}
+	leased := map[*testClient][]transport.Delivery{}
 	for name, c := range map[string]*testClient{"near": near, "far": far} {
 		c.create(name)
 		c.consume(name, 1)
 		c.wantCode(c.publish(name, strings.Repeat("x", 4000), "x", "x"), api.CodeOK)
-		held[c] = []transport.Delivery{c.delivery(), c.delivery(), c.delivery()}
+		leased[c] = []transport.Delivery{c.delivery(), c.delivery(), c.delivery()}
 	}
 	near.wantCode(near.publish("out", make([]string, 300)...), api.CodeOK)
-	for c, d := range held {
+	for c, d := range leased {
 		if r := c.wantCode(c.commit(d[:1], "t", "x"), api.CodeBusy); !strings.Contains(r.Detail, "too many messages") {
 			t.Fatalf("%+v", r)
 		}
@@ -185,17 +185,17 @@ func TestWeightUnderAlarm(t *testing.T) {
 			on(false)
 			c.create(node)
 			c.consume(node, 1)
-			held := 0
+			stored := 0
 			for range 30 {
 				p := publishOf(c.header(), node, "x", strings.Repeat("x", 1000))
 				c.wantCode(c.send(transport.OpPublish, p), api.CodeOK)
-				held += int(p.Count)
+				stored += int(p.Count)
 			}
 			on(true)
 			passed := map[bool]int{}
 			var hand []transport.Delivery
 			for range 300 {
-				for ; held > 0 && len(hand) < 3; held-- {
+				for ; stored > 0 && len(hand) < 3; stored-- {
 					hand = append(hand, c.delivery())
 				}
 				n := min(len(hand), 1+rng.IntN(3))
@@ -214,7 +214,7 @@ func TestWeightUnderAlarm(t *testing.T) {
 					continue
 				}
 				c.wantCode(c.commit(hand[:n], node, out...), api.CodeOK)
-				hand, held = hand[n:], held+len(out)
+				hand, stored = hand[n:], stored+len(out)
 			}
 			if passed[true] < 50 || passed[false] < 50 {
 				t.Fatalf("%s: too few of one kind: %v", node, passed)

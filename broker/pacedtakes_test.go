@@ -39,20 +39,20 @@ func withPolledJobs(t *testing.T, jobs int, test func(t *testing.T, s *takeStage
 
 // pollFor takes the jobs of a queue for a time, and acks them whenever it holds a batch. With a batch of 0 it acks none.
 func (s *takeStage) pollFor(queue string, d, lease time.Duration, batch int) {
-	var held []client.Settlement
+	var leased []client.Settlement
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		taken, err := s.near.Take(s.t.Context(), queue, client.TakeOptions{Max: 50, Wait: 5 * time.Second, Lease: lease})
 		require.NoError(s.t, err)
 		require.Empty(s.t, s.a.Alarms(0))
 		for i := range taken {
-			held = append(held, taken[i].Handle.Ack())
+			leased = append(leased, taken[i].Handle.Ack())
 		}
-		if batch > 0 && len(held) >= batch {
-			for some := range slices.Chunk(held, api.MaxItems) {
+		if batch > 0 && len(leased) >= batch {
+			for some := range slices.Chunk(leased, api.MaxItems) {
 				errs, err := s.near.Settle(s.t.Context(), some...)
 				require.NoError(s.t, errors.Join(append(errs, err)...))
 			}
-			held = nil
+			leased = nil
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestReasonsAreSentences(t *testing.T) {
 		{fsm.ExplainedCause{Kind: api.ExplainExclusiveWaits, Count: 1, LeaseMillis: 1}, "the queue is exclusive: 1 consumer must wait for the active one, which is disconnected, to return or expire"},
 		{fsm.ExplainedCause{Kind: api.ExplainExclusiveWaits, Count: 2}, "the queue is exclusive: 2 consumers must wait for the active one"},
 		{fsm.ExplainedCause{Kind: api.ExplainTaken, Count: 2, Taker: api.Taker{User: "u", Door: "sqs"}},
-			"messages are held by 2 takes until they are settled or their leases run out; the oldest is a take of user u through sqs"},
+			"messages are leased to 2 takes until they are settled or their leases run out; the oldest is a take of user u through sqs"},
 		{fsm.ExplainedCause{Kind: api.ExplainGroupsBusy, Count: 1}, "1 message group must wait until leased messages are settled"},
 		{fsm.ExplainedCause{Kind: api.ExplainGroupsBlocked, Count: 2}, "2 message groups must wait for the retry of a failed message"},
 		{fsm.ExplainedCause{Kind: api.ExplainGroupsParked, Count: 2}, "2 message groups parked until resumed with ferry group resume"},

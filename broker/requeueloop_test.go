@@ -61,9 +61,9 @@ func TestRequeueLoopIsNamedWhileItRuns(t *testing.T) {
 					}
 				}
 				for round := range 30 {
-					held := s.take(s.far, client.TakeOptions{Lease: time.Hour}, "poison")
+					leased := s.take(s.far, client.TakeOptions{Lease: time.Hour}, "poison")
 					check(round)
-					require.NoError(t, s.settle(s.far, held[0].Handle.Nack(c.nack)))
+					require.NoError(t, s.settle(s.far, leased[0].Handle.Nack(c.nack)))
 					check(round)
 				}
 				time.Sleep(5*time.Second + 4*c.half)
@@ -80,10 +80,10 @@ func TestOnlyTheAckOfTheLoopingMessageEndsItsLoop(t *testing.T) {
 			require.NoError(t, s.settle(s.far, s.take(s.far, client.TakeOptions{}, "poison")[0].Handle.Nack()))
 			time.Sleep(time.Second)
 		}
-		held := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "healthy")
-		require.NoError(t, s.settle(s.far, held[1].Handle.Ack()))
+		leased := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "healthy")
+		require.NoError(t, s.settle(s.far, leased[1].Handle.Ack()))
 		require.Contains(t, s.loop(), "delivered 12 times")
-		require.NoError(t, s.settle(s.far, held[0].Handle.Ack()))
+		require.NoError(t, s.settle(s.far, leased[0].Handle.Ack()))
 		require.Empty(t, s.loop())
 	})
 }
@@ -106,8 +106,8 @@ func TestMessagesPrefetchedBesideARetryAreNoLoop(t *testing.T) {
 		s := newTakeStage(t, endlessRetries, "a", "b", "c")
 		back := client.WithReason(client.ReasonShutdown)
 		for range 20 { // in the order of a lost AMQP connection
-			held := s.take(s.far, client.TakeOptions{Max: 3}, "a", "b", "c")
-			_, err := s.far.Settle(t.Context(), held[2].Handle.Nack(back), held[0].Handle.Nack(client.WithDelay(time.Second/2)), held[1].Handle.Nack(back))
+			leased := s.take(s.far, client.TakeOptions{Max: 3}, "a", "b", "c")
+			_, err := s.far.Settle(t.Context(), leased[2].Handle.Nack(back), leased[0].Handle.Nack(client.WithDelay(time.Second/2)), leased[1].Handle.Nack(back))
 			require.NoError(t, err)
 			time.Sleep(time.Second)
 			require.Empty(t, s.loop())
@@ -130,12 +130,12 @@ func TestLoopOfAClosedChannelNeedsAPauseAlthoughPrefetchedMessagesFail(t *testin
 	synctest.Test(t, func(t *testing.T) {
 		s := newTakeStage(t, endlessRetries, "poison", "prefetched")
 		for round := range 15 {
-			held := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "prefetched")
-			require.NoError(t, s.settle(s.far, held[1].Handle.Nack()))
+			leased := s.take(s.far, client.TakeOptions{Max: 2}, "poison", "prefetched")
+			require.NoError(t, s.settle(s.far, leased[1].Handle.Nack()))
 			if round > 10 {
 				require.Contains(t, s.loop(), "ferry queue pause q")
 			}
-			require.NoError(t, s.settle(s.far, held[0].Handle.Nack(client.WithReason(client.ReasonShutdown))))
+			require.NoError(t, s.settle(s.far, leased[0].Handle.Nack(client.WithReason(client.ReasonShutdown))))
 			time.Sleep(time.Second)
 		}
 	})

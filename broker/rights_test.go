@@ -31,8 +31,8 @@ type rightsRow struct {
 // group, the empty queue to, and the topic t. The user holds a request to itself in the queue own.
 type rightsScene struct {
 	*secured
-	user              *testClient
-	ready, dead, held transport.Delivery
+	user                *testClient
+	ready, dead, leased transport.Delivery
 }
 
 func newRightsScene(t *testing.T, u access.User) *rightsScene {
@@ -56,7 +56,7 @@ func newRightsScene(t *testing.T, u access.User) *rightsScene {
 	s.user = s.attach(s.b, u.Name, 2)
 	s.user.consume("own", 1)
 	s.user.ok(transport.OpRequest, transport.Request{OpHeader: s.h(), Queue: "own", Records: replyingTo("")})
-	s.held = s.user.delivery()
+	s.leased = s.user.delivery()
 	return s
 }
 
@@ -104,12 +104,12 @@ func rightsRows(t *testing.T) []rightsRow {
 		fixedRow(transport.OpAwait, "", transport.Await{Handle: 1, Number: 2}),
 		fixedRow(transport.OpCredit, "", transport.Credit{Handle: 1, Consumer: 1}),
 		{transport.OpSettle, "", func(s scene) payload {
-			return transport.Settle{OpHeader: s.h(), Items: settlesOf(api.ActionAck, s.held)}
+			return transport.Settle{OpHeader: s.h(), Items: settlesOf(api.ActionAck, s.leased)}
 		}},
 		{transport.OpCancel, "", func(s scene) payload { return transport.Cancel{OpHeader: s.h(), Consumer: 1} }},
 		{transport.OpSetCredit, "", func(s scene) payload { return transport.SetCredit{OpHeader: s.h(), Consumer: 1} }},
 		{transport.OpReply, "", func(s scene) payload {
-			return transport.Reply{OpHeader: s.h(), Incarnation: s.held.Incarnation, Place: s.held.Place, Token: s.held.Token, Records: appendRecord(nil, &record.Message{})}
+			return transport.Reply{OpHeader: s.h(), Incarnation: s.leased.Incarnation, Place: s.leased.Place, Token: s.leased.Token, Records: appendRecord(nil, &record.Message{})}
 		}},
 		{transport.OpPublish, "publish:q", func(s scene) payload { return publishOf(s.h(), "q", "m") }},
 		{transport.OpPublish, "publish:t", func(s scene) payload { return publishOf(s.h(), "t", "m") }},
@@ -120,7 +120,7 @@ func rightsRows(t *testing.T) []rightsRow {
 			return transport.Request{OpHeader: s.h(), Queue: "to", Records: replyingTo("r")}
 		}},
 		{transport.OpCommit, "publish:q publish:to publish:r", func(s scene) payload {
-			return transport.Commit{OpHeader: s.h(), Settles: settlesOf(api.ActionAck, s.held), Publishes: []transport.CommitPublish{
+			return transport.Commit{OpHeader: s.h(), Settles: settlesOf(api.ActionAck, s.leased), Publishes: []transport.CommitPublish{
 				{Queue: "q", Count: 1, Records: replyingTo("")}, {Queue: "to", Count: 1, Records: replyingTo("r")}}}
 		}},
 		{transport.OpConsume, "consume:q", func(s scene) payload { return transport.Consume{OpHeader: s.h(), Queue: "q", Consumer: 2} }},

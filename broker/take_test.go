@@ -236,7 +236,7 @@ func TestDeniedSettleOfATakenLeaseIsAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newRightsScene(t, userWith())
 		s.root.ok(transport.OpTake, transport.Take{OpHeader: s.root.header(), Queue: "q", Consumer: 9, QueueLease: true})
-		r := s.user.result(s.user.settle(api.ActionAck, s.held, s.root.delivery()))
+		r := s.user.result(s.user.settle(api.ActionAck, s.leased, s.root.delivery()))
 		require.Equal(t, []api.Verdict{{}, {Code: api.CodeDenied}}, r.Items)
 		require.Len(t, s.audited("user=u", "op=settle", "outcome=denied"), 1)
 	})

@@ -44,7 +44,7 @@ func TestOnlyAnAdministratorSetsTheUserIDOfAnotherUser(t *testing.T) {
 				send(transport.OpCommit, transport.Commit{OpHeader: s.h(), Publishes: []transport.CommitPublish{{Queue: "q", Count: 1, Records: one}}})
 				send(transport.OpCommit, transport.Commit{OpHeader: s.h(), Publishes: []transport.CommitPublish{{Count: 1, Records: addressed}}})
 				send(transport.OpRequest, transport.Request{OpHeader: s.h(), Queue: "q", Records: one})
-				send(transport.OpReply, transport.Reply{OpHeader: s.h(), Incarnation: s.held.Incarnation, Place: s.held.Place, Token: s.held.Token, Records: one})
+				send(transport.OpReply, transport.Reply{OpHeader: s.h(), Incarnation: s.leased.Incarnation, Place: s.leased.Place, Token: s.leased.Token, Records: one})
 				send(transport.OpAmend, transport.Amend{OpHeader: s.h(), Queue: "q", Action: api.AmendEdit, Items: []api.AmendItem{{Place: 1}}, Record: data})
 			})
 		}

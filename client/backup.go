@@ -110,7 +110,7 @@ func ReportRestore(r *RestoreReport) RestoreOption { return func(o *restoreOptio
 
 // Restore replaces the state of an empty cluster by a backup of size bytes. It has no effect if
 // the cluster has a queue, a topic or a shard, or if the backup is damaged. Sessions of the backup have
-// ended, and messages that consumers held are ready. Restore calls progress, if it is not nil,
+// ended, and messages that were leased are ready. Restore calls progress, if it is not nil,
 // with the number of bytes that were sent. It returns when all shards of the backup are open.
 //
 // After ErrUnknownOutcome, the cluster has either the whole backup or nothing of it. After

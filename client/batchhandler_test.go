@@ -232,7 +232,7 @@ func TestNoBatchOvertakesAFailedMessageOfItsGroup(t *testing.T) {
 					require.Equal(t, "x2 x3", <-begun, "the group goes on when it is delivered again")
 					require.NoError(t, k.Stop(t.Context()))
 					require.Empty(t, k.order.groups)
-					require.Empty(t, k.order.heldMessages)
+					require.Empty(t, k.order.leasedMessages)
 				})
 			})
 		}

@@ -32,7 +32,7 @@ type ConnectionInfo struct {
 	Sessions     int
 	Consumers    int
 	Held         int       // messages that its consumers hold
-	HeldSince    time.Time // when the message that it has held longest was delivered, or a Celery task's ETA; zero if none is due
+	HeldSince    time.Time // when its oldest leased message was delivered, or a Celery task's ETA; zero if none is due
 	Published    int       // messages
 	PublishSpeed float64   // messages a second in the last 10 to 20 s
 	Workload
@@ -64,7 +64,7 @@ type ConsumerInfo struct {
 	Closing     bool // it stops, but still holds messages
 	Held        int
 	HeldBytes   int
-	HeldSince   time.Time // when the message that it has held longest was delivered, or a Celery task's ETA; zero if none is due
+	HeldSince   time.Time // when its oldest leased message was delivered, or a Celery task's ETA; zero if none is due
 	Workload              // of all consumers of the session on this queue
 
 	Group uint32 // of the shard of its queue

@@ -20,7 +20,7 @@ import (
 //     twice, for example after a reconnect, and appends the others to ready.
 //   - The handlers call next, which starts the oldest one. If too little of its lease is left, the message goes back
 //     to the queue instead.
-//   - A leased message stays in held until it is settled or its lease is lost.
+//   - A message stays in leased until it is settled or its lease is lost.
 //
 // A consumer without acks has no leases. Its deliveries are assignments with rising numbers, and it renews its credit
 // by reporting the number of the last one that it has started.
@@ -69,7 +69,7 @@ type Consumer struct {
 	stopErr    error                    // set if the consumer ended without waiting for the answers to its settles
 	ready      []*Delivery              // prefetched, oldest first
 	detachedAt time.Time                // when the session was detached; zero while it is attached
-	held       map[messageKey]*Delivery // the leased messages, prefetched or started
+	leased     map[messageKey]*Delivery // the leased messages, prefetched or started
 	order      *groupOrder              // keeps message groups in order; nil unless it has batches and acks
 	highest    uint64                   // of the tokens in ring; only a delivery that is sent again has a lower one
 	ring       []uint64                 // tokens of ended leases; see recentTokens
@@ -101,7 +101,7 @@ func newConsumer(ctx context.Context, sc *shardConn, queue string, h Handler, o 
 		c: sc.conn, queue: queue, opts: o, handler: h,
 		wake: make(chan struct{}, 1), stopping: make(chan struct{}), aborted: make(chan struct{}),
 		drained: make(chan struct{}), done: make(chan struct{}), returned: make(chan struct{}),
-		held: map[messageKey]*Delivery{},
+		leased: map[messageKey]*Delivery{},
 	}
 	k.at.Store(sc)
 	if o.timeLimit > 0 {
@@ -157,7 +157,7 @@ func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
 		d.until = now.Add(d.lease)
 		d.LeaseUntil = d.until
 		d.received = now
-		k.held[d.key] = d
+		k.leased[d.key] = d
 		k.order.add(d)
 	}
 	if k.stream != nil && k.state == consuming { // a Stream hands its deliveries on itself, not through ready
@@ -178,7 +178,7 @@ func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
 }
 
 // isRepeat reports whether the consumer already received the delivery. If the delivery has
-// a newer lease of a held message, the older lease is lost.
+// a newer lease of a leased message, the older lease is lost.
 func (k *Consumer) isRepeat(in *transport.Delivery) bool {
 	if k.opts.noAck {
 		if in.Number <= k.receivedThrough {
@@ -190,7 +190,7 @@ func (k *Consumer) isRepeat(in *transport.Delivery) bool {
 	if in.Token <= k.highest && slices.Contains(k.ring, in.Token) {
 		return true
 	}
-	if old := k.held[messageKey{in.Incarnation, in.Place}]; old != nil {
+	if old := k.leased[messageKey{in.Incarnation, in.Place}]; old != nil {
 		if in.Token <= old.Token { // tokens rise with each lease
 			return true
 		}
@@ -203,11 +203,11 @@ func (k *Consumer) isRepeat(in *transport.Delivery) bool {
 
 // forget removes a settled or lost delivery. The mutex is held.
 func (k *Consumer) forget(d *Delivery) {
-	if k.held[d.key] == d {
-		delete(k.held, d.key)
+	if k.leased[d.key] == d {
+		delete(k.leased, d.key)
 	}
 	k.order.remove(d)
-	if k.abandoned && len(k.held) == 0 {
+	if k.abandoned && len(k.leased) == 0 {
 		k.out().checkLeasesBy(time.Now()) // its last lease has ended, so that check makes the manager forget it
 	}
 	// Remember the token for isRepeat. In a full ring it replaces the oldest one.
@@ -349,11 +349,11 @@ func (k *Consumer) corrupt(d *Delivery, err error) {
 	k.opts.errorFunc(bad)
 }
 
-// tokens appends the tokens of the held leases.
+// tokens appends the tokens of the leases.
 func (k *Consumer) tokens(to []uint64) []uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		to = append(to, d.Token)
 	}
 	return to
@@ -371,7 +371,7 @@ func (k *Consumer) attached(now time.Time) {
 	}
 	k.detachedAt = time.Time{}
 	signal(k.wake)
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		// With inGrace, until was not the end of the lease but that of the session's grace period, so it is replaced.
 		if half := now.Add(d.lease / 2); d.inGrace || d.until.Before(half) {
 			d.until, d.inGrace = half, false
@@ -386,7 +386,7 @@ func (k *Consumer) expired(why *Error) {
 	defer k.mu.Unlock()
 	lost := localError(api.CodeLeaseLost, "", k.queue, "", why)
 	lost.Cause = api.CauseSessionEnded
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		d.loseLease(lost)
 	}
 	if !k.opts.noAck {
@@ -416,7 +416,7 @@ func (k *Consumer) checkDrained() {
 	if !k.handlersDone {
 		return
 	}
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		if d.state == stateSettling {
 			return
 		}

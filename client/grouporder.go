@@ -17,19 +17,19 @@ import (
 //
 // The consumer's mutex guards it. A nil groupOrder holds back no message.
 type groupOrder struct {
-	groups       map[string][]*heldMessage  // by group key; at most QueueSettings.GroupBatch each
-	heldMessages map[*Delivery]*heldMessage // the same messages by delivery; one without a group key is in neither map
+	groups         map[string][]*leasedMessage  // by group key; at most QueueSettings.GroupBatch each
+	leasedMessages map[*Delivery]*leasedMessage // the same messages by delivery; one without a group key is in neither map
 }
 
-// heldMessage is a message of a group that the consumer has received and not settled.
-type heldMessage struct {
+// leasedMessage is a message of a group that the consumer has received and not settled.
+type leasedMessage struct {
 	d      *Delivery
 	group  string
 	behind bool // the lease of an earlier message of its group has ended without an ack
 }
 
 func newGroupOrder() *groupOrder {
-	return &groupOrder{groups: map[string][]*heldMessage{}, heldMessages: map[*Delivery]*heldMessage{}}
+	return &groupOrder{groups: map[string][]*leasedMessage{}, leasedMessages: map[*Delivery]*leasedMessage{}}
 }
 
 // add notes a delivery that has just been received.
@@ -42,53 +42,53 @@ func (o *groupOrder) add(d *Delivery) {
 		return // decode reports it
 	}
 	if group := v.Text(record.TagGroupKey); group != "" {
-		hm := &heldMessage{d: d, group: group}
-		o.heldMessages[d] = hm
-		o.groups[group] = append(o.groups[group], hm)
+		lm := &leasedMessage{d: d, group: group}
+		o.leasedMessages[d] = lm
+		o.groups[group] = append(o.groups[group], lm)
 	}
 }
 
 // remove forgets a delivery that is settled or lost. If it was not acked, remove marks the later
 // messages of its group as behind.
 func (o *groupOrder) remove(d *Delivery) {
-	if o == nil || o.heldMessages[d] == nil {
+	if o == nil || o.leasedMessages[d] == nil {
 		return
 	}
-	ended := o.heldMessages[d]
-	delete(o.heldMessages, d)
-	rest := slices.DeleteFunc(o.groups[ended.group], func(hm *heldMessage) bool { return hm == ended })
+	ended := o.leasedMessages[d]
+	delete(o.leasedMessages, d)
+	rest := slices.DeleteFunc(o.groups[ended.group], func(lm *leasedMessage) bool { return lm == ended })
 	o.groups[ended.group] = rest
 	if len(rest) == 0 {
 		delete(o.groups, ended.group)
 	}
 	if ended.failed() {
-		for _, hm := range rest {
-			hm.behind = hm.behind || ended.before(hm)
+		for _, lm := range rest {
+			lm.behind = lm.behind || ended.before(lm)
 		}
 	}
 }
 
 // overtakes reports whether a delivery would run after an earlier message of its group has failed.
 func (o *groupOrder) overtakes(d *Delivery) bool {
-	if o == nil || o.heldMessages[d] == nil {
+	if o == nil || o.leasedMessages[d] == nil {
 		return false
 	}
-	hm := o.heldMessages[d]
-	return hm.behind || slices.ContainsFunc(o.groups[hm.group], func(other *heldMessage) bool { return other.before(hm) && other.failed() })
+	lm := o.leasedMessages[d]
+	return lm.behind || slices.ContainsFunc(o.groups[lm.group], func(other *leasedMessage) bool { return other.before(lm) && other.failed() })
 }
 
-// before reports whether hm entered the queue earlier than other.
-func (hm *heldMessage) before(other *heldMessage) bool {
-	return hm.d.key.sequence < other.d.key.sequence
+// before reports whether lm entered the queue earlier than other.
+func (lm *leasedMessage) before(other *leasedMessage) bool {
+	return lm.d.key.sequence < other.d.key.sequence
 }
 
 // failed reports whether the lease has ended without an ack, or is about to.
-func (hm *heldMessage) failed() bool {
-	switch hm.d.state {
+func (lm *leasedMessage) failed() bool {
+	switch lm.d.state {
 	case stateSettling, stateSettled:
 		// lastSettle is the last ack, nack or reject that was requested. It is nil if the client has returned the
 		// message to the queue before it was started.
-		return hm.d.lastSettle == nil || !hm.d.lastSettle.acks
+		return lm.d.lastSettle == nil || !lm.d.lastSettle.acks
 	case stateLost:
 		return true
 	}

@@ -112,7 +112,7 @@ func (k *Consumer) nextCheck(d *Delivery) time.Time {
 	return d.until
 }
 
-// checkLeases checks the held deliveries and the credit. grace is the result of graceUntil. It returns when
+// checkLeases checks the leased deliveries and the credit. grace is the result of graceUntil. It returns when
 // to check again, or zero for never.
 func (k *Consumer) checkLeases(now, grace time.Time) (next time.Time) {
 	k.mu.Lock()
@@ -130,7 +130,7 @@ func (k *Consumer) checkLeases(now, grace time.Time) (next time.Time) {
 	if at := k.slowAt(); !at.IsZero() && at.Before(next) {
 		next = at
 	}
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		if d.state != stateStarted { // it is prefetched, or its settle is on the way
 			continue
 		}
@@ -160,7 +160,7 @@ func (k *Consumer) isAbandoned(now time.Time) bool {
 	if !k.abandoned { // abandoned: it has no handler, and was stopped with unsettled messages
 		return false
 	}
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		if now.Before(d.until) || k.extends() { // a Stream still extends its leases, so d.until is not their end
 			return false
 		}
@@ -169,7 +169,7 @@ func (k *Consumer) isAbandoned(now time.Time) bool {
 }
 
 // checkLease extends a lease when half of it has passed, warns at 80 %, and cancels the
-// context when it expires. The delivery stays held even then, because the cluster's clock
+// context when it expires. The delivery stays leased even then, because the cluster's clock
 // decides and may be behind. The mutex is held.
 func (k *Consumer) checkLease(d *Delivery, now, grace time.Time) {
 	mayExtend := k.extends() && !d.extending && !d.overdue

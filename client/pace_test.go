@@ -175,17 +175,17 @@ func TestPrefetchOfALoopThatSettlesLater(t *testing.T) {
 		defer conn.Close()
 		time.AfterFunc(second, func() { c.deliver(1, 10, false, "a") })
 		time.AfterFunc(2*second, func() { c.deliver(2, 11, false, "b") })
-		var held []*Delivery
+		var leased []*Delivery
 		for d, err := range conn.Messages(t.Context(), "q") {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if held = append(held, d); len(held) == 2 {
+			if leased = append(leased, d); len(leased) == 2 {
 				break
 			}
 		}
 		equal(t, "credits", c.creditsOf(), []uint32{1, defaultPrefetch})
-		for _, d := range held {
+		for _, d := range leased {
 			if err := d.Ack(t.Context()); err != nil {
 				t.Error(err)
 			}

@@ -134,7 +134,7 @@ func (k *Consumer) recordWork(took time.Duration) {
 // it would be enough even for handlers that are twice as fast. The mutex is held.
 func (k *Consumer) nextCredit() int {
 	p, most := &k.pace, k.creditMost()
-	if k.handler == nil && p.credit < most && len(k.held) >= p.credit && k.unsettled() >= p.credit {
+	if k.handler == nil && p.credit < most && len(k.leased) >= p.credit && k.unsettled() >= p.credit {
 		// The loop of Messages has used up its credit and settled nothing. It may want more messages
 		// before it settles, and would wait for them forever.
 		return most
@@ -159,7 +159,7 @@ func (k *Consumer) mayChange(now time.Time) bool {
 // unsettled returns the number of messages that the program is processing. The mutex is
 // held.
 func (k *Consumer) unsettled() (n int) {
-	for _, d := range k.held {
+	for _, d := range k.leased {
 		if d.state == stateStarted {
 			n++
 		}

@@ -86,7 +86,7 @@ func (r *Receiver) Close(ctx context.Context) error {
 func (r *Receiver) unsettled() (all []*Delivery) {
 	r.k.mu.Lock()
 	defer r.k.mu.Unlock()
-	for _, d := range r.k.held {
+	for _, d := range r.k.leased {
 		if d.state == stateStarted {
 			all = append(all, d)
 		}

@@ -84,9 +84,9 @@ func (m *manager) busy() bool {
 	}
 	for _, k := range m.consumers {
 		k.mu.Lock()
-		held := len(k.held) // its unsettled messages
+		leased := len(k.leased) // its unsettled messages
 		k.mu.Unlock()
-		if held > 0 {
+		if leased > 0 {
 			return true
 		}
 	}

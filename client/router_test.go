@@ -273,7 +273,7 @@ func TestWindowFlushAndDrainCoverAllShards(t *testing.T) {
 		defer conn.Close()
 		g := &gather{gate: make(chan struct{})}
 		succeed(t, errorOf(conn.Consume(t.Context(), invoices, g.handle)))
-		b.deliver(1, 1, false, "held")
+		b.deliver(1, 1, false, "leased")
 		b.setHook(func(fc *fakeConn, f transport.Frame) bool {
 			if f.Op == transport.OpPublish {
 				time.AfterFunc(second, func() { fc.take(f) })

@@ -29,7 +29,7 @@ const (
 	settlesInFlight = 2
 )
 
-// settleQueue holds the waiting settles. The number of held deliveries limits them, because
+// settleQueue holds the waiting settles. The number of leased deliveries limits them, because
 // each delivery has at most one settle and one extension at a time.
 type settleQueue struct {
 	waiting   []*settle
@@ -323,7 +323,7 @@ func (d *Delivery) beginInTx(op string, item api.SettleItem) (*settle, error) {
 }
 
 // endInTx ends the settles of a Tx or Reply. r is nil if no group answered. If a Tx fails
-// because one lease is lost, the other deliveries stay held.
+// because one lease is lost, the other deliveries stay leased.
 func endInTx(began []*settle, r *transport.Result, refused *Error) {
 	if refused == nil || refused.Code != api.CodeLeaseLost {
 		for _, s := range began {
@@ -338,14 +338,14 @@ func endInTx(began []*settle, r *transport.Result, refused *Error) {
 		refused.Delivery = lost.d
 	}
 	// The other deliveries get an error that does not say "lease lost", or they would count as lost too.
-	held := errorf(api.CodeConflict, refused.Op, refused.Resource, "another delivery's lease is lost")
+	notSettled := errorf(api.CodeConflict, refused.Op, refused.Resource, "another delivery's lease is lost")
 	for _, s := range began {
 		switch s {
 		case nil: // a message from Conn.Take
 		case lost:
 			s.d.endInTx(s, refused)
 		default:
-			s.d.endInTx(s, held)
+			s.d.endInTx(s, notSettled)
 		}
 	}
 }

@@ -232,7 +232,7 @@ func (k *Consumer) waitSettled(silent bool) {
 	if !answered {
 		k.stopErr = k.noAnswer()
 	}
-	left := len(k.held) > 0 && !isClosed(k.aborted) // an abort has returned the held messages already
+	left := len(k.leased) > 0 && !isClosed(k.aborted) // an abort has returned the leased messages already
 	k.mu.Unlock()
 	if left { // a settle is unanswered, or was refused for a reason that did not end the lease
 		k.cancelAtGroup(true)
@@ -284,8 +284,8 @@ func (k *Consumer) retire() {
 	k.do(func(m *manager) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		// With a handler, shutDown has returned what was still held. Without one, the program may still settle it.
-		if len(k.held) == 0 || k.handler != nil {
+		// With a handler, shutDown has returned what was still leased. Without one, the program may still settle it.
+		if len(k.leased) == 0 || k.handler != nil {
 			k.state = ended
 			delete(m.consumers, k.number)
 			m.forgetFormer(k)

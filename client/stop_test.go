@@ -209,7 +209,7 @@ func TestConsumersSurvive(t *testing.T) {
 		c.cut("")
 		publish(t, conn, "x")
 		last := c.view().lastAttach()
-		equal(t, "tokens held", last.Tokens, []uint64{10, 11})
+		equal(t, "tokens of leases", last.Tokens, []uint64{10, 11})
 		if n := len(c.view().consumes); n != 1 {
 			t.Errorf("%d consumers made", n)
 		}

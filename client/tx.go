@@ -187,7 +187,7 @@ func (t *Tx) wrong(err error) {
 // If the lease of a delivery is lost, the error Is ErrLeaseLost, and Error.Delivery has the
 // delivery if it is known. If the error Is ErrUnknownOutcome, the Tx was either applied
 // completely or not at all. After any other error nothing was applied, the deliveries are
-// still held, and Commit can be called again. A second Commit of an applied Tx returns
+// still leased, and Commit can be called again. A second Commit of an applied Tx returns
 // ErrInvalid.
 func (t *Tx) Commit(ctx context.Context) (TxResult, error) { return t.commit(ctx, false) }
 
@@ -348,7 +348,7 @@ func (t *Tx) begin() (began []*settle, items []api.SettleItem, err error) {
 	for _, each := range t.settles {
 		s, err := each.d.beginInTx(each.op, each.item)
 		if err != nil {
-			endInTx(began, nil, asError(err)) // the deliveries that have begun are held again
+			endInTx(began, nil, asError(err)) // the deliveries that have begun stay leased
 			var e *Error
 			if errors.As(err, &e) {
 				e.Delivery = each.d

@@ -135,7 +135,7 @@ type simulation struct {
 type process struct {
 	free   int   // handlers
 	credit int   // messages that it may still get
-	held   []int // messages that wait for a handler
+	leased []int // messages that wait for a handler
 }
 
 // simulatedGroup is a message group. At most one of its messages is in the queue.
@@ -240,7 +240,7 @@ func (r *simulation) deliver() {
 		if p.credit--; p.credit > 0 {
 			r.turns = append(r.turns, at)
 		}
-		p.held = append(p.held, m)
+		p.leased = append(p.leased, m)
 		r.start(at)
 	}
 }
@@ -248,9 +248,9 @@ func (r *simulation) deliver() {
 // start starts the free handlers of a process.
 func (r *simulation) start(at int) {
 	p := &r.processes[at]
-	for p.free > 0 && len(p.held) > 0 {
-		m := p.held[0]
-		p.held = p.held[1:]
+	for p.free > 0 && len(p.leased) > 0 {
+		m := p.leased[0]
+		p.leased = p.leased[1:]
 		p.free--
 		if r.tried[m] == 0 {
 			r.waits[m] = r.now - r.messages[m].At

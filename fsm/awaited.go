@@ -33,7 +33,7 @@ func (s *state) awaitConsumers(x *session) {
 		q.countConsumer(c, -1)
 		s.timers.move(timerAwaited, c.serial, &c.absence.until, s.clock.LeaseMillis+api.AwaitConsumerMillis)
 		if free := int(c.creditMessages) - c.outstanding(); free > 0 && (!q.settings.Exclusive || q.active == c.serial) {
-			c.absence.messages, c.absence.bytes = uint32(free), uint32(less(uint64(c.creditBytes), c.heldBytes))
+			c.absence.messages, c.absence.bytes = uint32(free), uint32(less(uint64(c.creditBytes), c.leasedBytes))
 		}
 		q.countConsumer(c, 1)
 	}

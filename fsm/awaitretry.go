@@ -56,7 +56,7 @@ func (s *view) idleFor(q *queue, n *choice) (serial uint64, ok bool) {
 	// pickForSuspect prefers an idle consumer, but returns a busy one if there is none.
 	serial, ok = s.pickForSuspect(q, n.message.size)
 	c, _ := s.consumers.Get(serial)
-	return serial, ok && c.held.Len() == 0
+	return serial, ok && c.leased.Len() == 0
 }
 
 // deliverAlone delivers the chosen suspect to an idle consumer, and reports whether it could.
@@ -88,6 +88,6 @@ func (e *explainer) order() {
 	// argument is false.
 	n, ok := q.next(e.s.version)
 	if c, active := e.s.consumers.Get(q.active); active && ok && n.message.flags&flagSuspect != 0 {
-		e.add(c.held.Len() > 0, ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: uint64(c.held.Len())})
+		e.add(c.leased.Len() > 0, ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: uint64(c.leased.Len())})
 	}
 }

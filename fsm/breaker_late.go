@@ -47,7 +47,7 @@ func (c *consumer) pass(q *queue, failed *lease) (passed int32) {
 	}
 	c.breaker.passedToken = max(after, failed.token)
 	// The consumer's leases are numbered in the order of delivery. This goes back from the failed one.
-	c.held.Descend(uint64(failed.number), func(_, sequence uint64) bool {
+	c.leased.Descend(uint64(failed.number), func(_, sequence uint64) bool {
 		l, _ := q.leased.Get(sequence)
 		if l.token > after && l.attempts == 1 {
 			passed++

@@ -15,13 +15,13 @@ import (
 // consumer, and that a consumer is reserved only for a message that it can get.
 func checkSuspect(q *queue, c *consumer) error {
 	suspect := false
-	c.held.Scan(func(_, sequence uint64) bool {
+	c.leased.Scan(func(_, sequence uint64) bool {
 		l, _ := q.leased.Get(sequence)
 		suspect = suspect || l.flags&flagSuspect != 0
 		return true
 	})
-	if suspect != c.holdsSuspect || (suspect && c.held.Len() > 1) {
-		return fmt.Errorf("has %d messages, one of them suspect: %v, noted: %v", c.held.Len(), suspect, c.holdsSuspect)
+	if suspect != c.holdsSuspect || (suspect && c.leased.Len() > 1) {
+		return fmt.Errorf("has %d messages, one of them suspect: %v, noted: %v", c.leased.Len(), suspect, c.holdsSuspect)
 	}
 	if c.reservedFor == 0 { // else it is the sequence number of the suspect that the consumer waits for
 		return nil

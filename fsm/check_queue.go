@@ -16,7 +16,7 @@ import (
 //	packed    ready, in a compact list
 //	returned  ready, with a struct of its own, such as after a failed attempt
 //	waiting   for a delay or a retry, or as a suspect for an idle consumer (isolation.go)
-//	leased    held by a consumer
+//	leased    delivered to a consumer
 //	parked    dead, until the dead-letter queue has space for it
 
 // checkPair checks that a queue and its dead-letter queue refer to each other, and that

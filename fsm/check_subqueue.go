@@ -115,9 +115,9 @@ func (s *checker) checkEachSubqueue(q *queue, found map[uint32]*subqueue) (err e
 		// right, and the two rooms must be equal by now.
 		if sub.open {
 			open++
-			if c, held := s.consumers.Get(sub.last); !held {
+			if c, ok := s.consumers.Get(sub.last); !ok {
 				err = fmt.Errorf("subqueue %d has an open batch, but no consumer", n)
-			} else if _, held = c.openBatches.Get(openKey(m.size, n)); !held || sub.size != m.size {
+			} else if _, ok = c.openBatches.Get(openKey(m.size, n)); !ok || sub.size != m.size {
 				err = fmt.Errorf("subqueue %d has an open batch that consumer %d does not have", n, sub.last)
 			} else if c.seenRoom != s.batchRoom(q, c) {
 				err = fmt.Errorf("subqueue %d has an open batch, and was checked with credit %d, not %d", n, c.seenRoom, s.batchRoom(q, c))

@@ -135,7 +135,7 @@ func TestAttachesOfAnEntryAreBounded(t *testing.T) {
 		d.ok(&command.Publish{OpHeader: d.op(), Queue: "q", Count: api.MaxItems, Records: testRecords(api.MaxItems, 4)})
 	}
 	var all []command.Command
-	const held, attaches = 4 * api.MaxItems, 50
+	const leased, attaches = 4 * api.MaxItems, 50
 	for range attaches {
 		all = append(all, &command.Attach{Session: d.id, Epoch: 1, Node: "n"})
 	}
@@ -149,7 +149,7 @@ func TestAttachesOfAnEntryAreBounded(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	if taken != api.MaxSessionCredit/(held+1) || len(a.Effects) != taken*held {
+	if taken != api.MaxSessionCredit/(leased+1) || len(a.Effects) != taken*leased {
 		t.Errorf("%d attaches taken, %d effects", taken, len(a.Effects))
 	}
 }

@@ -125,13 +125,13 @@ func TestLeaseNumbersStartAgain(t *testing.T) {
 	buf := x.round(t, nil, 1, 8)
 	y := x.s.session(x.s.byID[x.id])
 	c := x.s.consumer(y.consumers[0].serial)
-	held := c.held
-	c.held, c.lastLease = pages.Map[uint64]{}, math.MaxUint32
+	leased := c.leased
+	c.leased, c.lastLease = pages.Map[uint64]{}, math.MaxUint32
 	q := x.s.queueNamed("q")
-	held.Scan(func(number, sequence uint64) bool {
+	leased.Scan(func(number, sequence uint64) bool {
 		l, _ := q.leased.Get(sequence)
 		l.number = math.MaxUint32 - uint32(8-number)
-		c.held.Set(uint64(l.number), sequence)
+		c.leased.Set(uint64(l.number), sequence)
 		q.leased.Set(sequence, l)
 		return true
 	})
@@ -144,12 +144,12 @@ func TestLeaseNumbersStartAgain(t *testing.T) {
 	if err := x.s.Check(); err != nil {
 		t.Fatal(err)
 	}
-	if c.held.Len() != 7 || c.lastLease != 7 {
-		t.Errorf("%d held, the last number is %d", c.held.Len(), c.lastLease)
+	if c.leased.Len() != 7 || c.lastLease != 7 {
+		t.Errorf("%d leased, the last number is %d", c.leased.Len(), c.lastLease)
 	}
 	x.items = first
 	x.round(t, buf, 1, 1)
-	if c.held.Len() != 5 || c.lastLease != 8 {
-		t.Errorf("%d held, the last number is %d", c.held.Len(), c.lastLease)
+	if c.leased.Len() != 5 || c.lastLease != 8 {
+		t.Errorf("%d leased, the last number is %d", c.leased.Len(), c.lastLease)
 	}
 }

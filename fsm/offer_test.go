@@ -18,7 +18,7 @@ type offerRun struct {
 	rng    *rand.Rand
 	clock  command.Clock
 	number uint64
-	held   []api.SettleItem
+	leased []api.SettleItem
 }
 
 func (x *offerRun) feed() *fuzzInput {
@@ -40,7 +40,7 @@ func (x *offerRun) apply(commands ...command.Command) (consumers []uint32) {
 	require.NoError(x.t, err)
 	for _, e := range a.Effects {
 		if e.Kind == EffectDeliver {
-			x.held, consumers = append(x.held, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token}), append(consumers, e.Consumer)
+			x.leased, consumers = append(x.leased, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token}), append(consumers, e.Consumer)
 		}
 	}
 	return consumers
@@ -51,10 +51,10 @@ func (x *offerRun) step() {
 	case n < 8:
 		count := 1 + x.rng.IntN(3)
 		x.apply(&command.Publish{OpHeader: x.header(), Queue: "q", Count: uint32(count), Records: recordsOfKind(count, 10, x.feed().message())})
-	case n < 14 && len(x.held) > 0:
-		i := x.rng.IntN(len(x.held))
-		it := x.held[i]
-		x.held, it.Action = slices.Delete(x.held, i, i+1), api.ActionAck
+	case n < 14 && len(x.leased) > 0:
+		i := x.rng.IntN(len(x.leased))
+		it := x.leased[i]
+		x.leased, it.Action = slices.Delete(x.leased, i, i+1), api.ActionAck
 		if x.rng.IntN(2) == 0 {
 			it.Action, it.Reason = api.ActionNack, api.ReasonDownstream
 		}

@@ -90,8 +90,8 @@ func recordOutages(t *testing.T) (logs []recorded.Log) {
 				}
 				x := &outage{settings: q.settings, vary: q.vary, traffic: traffic{
 					t: t, rng: rand.New(rand.NewPCG(uint64(len(logs)), seed)), s: newState(l.Group), sent: recordEntry(&l),
-					clock: command.Clock{WallMillis: 1_000_000, SteadyMillis: 1},
-					held:  map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{},
+					clock:  command.Clock{WallMillis: 1_000_000, SteadyMillis: 1},
+					leased: map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{},
 				}}
 				x.settings.Breaker = true
 				if x.fill(&l, moment, len(logs)%4 == 3) {
@@ -203,7 +203,7 @@ func (x *outage) operation(h command.OpHeader, info *SessionInfo, b api.BreakerI
 		return x.intervention(h)
 	case n < 12 && len(info.Consumers) > 0:
 		return &command.Cancel{OpHeader: h, Consumer: 1, Return: x.rng.IntN(2) == 0}
-	case n < 85 && len(x.held[h.Session]) > 0 && x.fault != faultHang:
+	case n < 85 && len(x.leased[h.Session]) > 0 && x.fault != faultHang:
 		return x.outcomes(h)
 	}
 	c := &command.Publish{OpHeader: h, Queue: outageQueue, Count: 1 + x.rng.Uint32N(2)}
@@ -241,15 +241,15 @@ func (x *outage) intervention(h command.OpHeader) command.Command {
 
 // outcomes settles deliveries of a session as the present fault decides.
 func (x *outage) outcomes(h command.OpHeader) command.Command {
-	held := x.held[h.Session]
+	leased := x.leased[h.Session]
 	if x.fault == faultLateAcks {
-		newest := held[len(held)-1]
-		x.held[h.Session] = held[:len(held)-1]
+		newest := leased[len(leased)-1]
+		x.leased[h.Session] = leased[:len(leased)-1]
 		newest.Action, newest.Reason = api.ActionNack, api.ReasonMessage
 		return &command.Settle{OpHeader: h, Items: []api.SettleItem{newest}}
 	}
-	items := slices.Clone(held[:min(len(held), 1+x.rng.IntN(4))])
-	x.held[h.Session] = held[len(items):]
+	items := slices.Clone(leased[:min(len(leased), 1+x.rng.IntN(4))])
+	x.leased[h.Session] = leased[len(items):]
 	for i := range items {
 		it := &items[i]
 		switch {

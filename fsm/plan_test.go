@@ -78,8 +78,8 @@ func newPlanned(t *testing.T, seed uint64) *planned {
 	return p
 }
 
-// held returns acks for some of the consumers' messages.
-func (p *planned) held() (items []api.SettleItem) {
+// leased returns acks for some of the consumers' messages.
+func (p *planned) leased() (items []api.SettleItem) {
 	p.s.queues.Scan(func(queueID uint64, q *queue) bool {
 		q.leased.Scan(func(sequence uint64, l lease) bool {
 			if p.rng.IntN(2) == 0 {
@@ -118,7 +118,7 @@ func TestPlanAgreesWithOneByOne(t *testing.T) {
 	taken, causes := map[bool]int{}, map[api.Cause]int{}
 	for seed := range uint64(400) {
 		p := newPlanned(t, seed)
-		c := command.Commit{OpHeader: p.op(), Settles: p.held()}
+		c := command.Commit{OpHeader: p.op(), Settles: p.leased()}
 		for range 1 + p.rng.IntN(3) {
 			count, records := p.records(5)
 			c.Publishes = append(c.Publishes, command.CommitPublish{Queue: []string{"q", "r", "t"}[p.rng.IntN(3)], Count: count, Records: records})

@@ -439,14 +439,14 @@ func probeThroughLongOutage(t *testing.T) {
 		items := take(action)
 		d.ok(&command.Settle{OpHeader: d.op(), Items: items})
 	}
-	var held []api.SettleItem
+	var leased []api.SettleItem
 	for round := range 150 {
 		d.lease = max(d.lease, d.s.queueNamed("q").breaker.until)
 		d.do()
-		held = append(held, take(api.ActionNack)...)
+		leased = append(leased, take(api.ActionNack)...)
 		if round%3 == 0 {
-			d.ok(&command.Settle{OpHeader: d.op(), Items: held})
-			held = nil
+			d.ok(&command.Settle{OpHeader: d.op(), Items: leased})
+			leased = nil
 		}
 	}
 	if b := d.s.queueNamed("q").breaker; b.pauseMillis != api.BreakerOpenMillis || b.round < 2 {

@@ -154,7 +154,7 @@ func (e *ending) loopCount(c *consumer, l *lease, m *message) uint32 {
 
 // holdsOlder reports whether a consumer still holds a message that it got before a lease.
 func (c *consumer) holdsOlder(l *lease) bool {
-	oldest, _, holds := c.held.Min()
+	oldest, _, holds := c.leased.Min()
 	return holds && oldest < uint64(l.number)
 }
 

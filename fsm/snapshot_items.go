@@ -535,7 +535,7 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 	for range c.ArrayLen(int(s.version.MaxCredit())) {
 		n := c.Uint32()
 		y.sizes = append(y.sizes, n)
-		y.heldBytes += uint64(n)
+		y.leasedBytes += uint64(n)
 	}
 	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
 	if s.version.ProbesWithoutResults() {

@@ -41,8 +41,8 @@ func (d *driver) requireNoFailures(queue string) {
 func TestTakenLeaseIsSettledOnlyWithTheRightConsume(t *testing.T) {
 	d := newTakeDriver(t, access.User{Name: "a", Consume: []string{"q"}}, access.User{Name: "b", Consume: []string{"q"}},
 		access.User{Name: "c", Consume: []string{"r"}, Manage: []string{">"}, Publish: []string{">"}})
-	held, ranOut := d.takeAs("a", "q", 60_000), d.takeAs("a", "q", 0)
-	for _, ack := range [][]api.SettleItem{held, ranOut} {
+	leased, ranOut := d.takeAs("a", "q", 60_000), d.takeAs("a", "q", 0)
+	for _, ack := range [][]api.SettleItem{leased, ranOut} {
 		require.Equal(t, api.CodeDenied, d.code(&command.Settle{OpHeader: d.as("c"), Items: ack}))
 		require.Equal(t, api.CodeDenied, d.code(&command.Commit{OpHeader: d.as("c"), Settles: ack}))
 		require.Equal(t, api.CodeOK, d.code(&command.Settle{OpHeader: d.as("b"), Items: ack}))

@@ -51,7 +51,7 @@ func repeatTake(s *state, x *session, q *queue, t *consumer, c *command.Take) Re
 	t.wasRepeated = true
 	millis := takenLease(q, c)
 	deadline := max(1, s.clock.LeaseMillis+int64(millis)) // 0 would be none
-	t.held.Scan(func(_, sequence uint64) bool {
+	t.leased.Scan(func(_, sequence uint64) bool {
 		l, _ := q.leased.Get(sequence)
 		l.millis, l.at = millis, millisOf(deadline)
 		q.leased.Set(sequence, l)
@@ -60,7 +60,7 @@ func repeatTake(s *state, x *session, q *queue, t *consumer, c *command.Take) Re
 	})
 	sendLeases(s, x, q, t, c)
 	s.timers.move(timerLease, t.serial, &t.armedAt, deadline)
-	s.work.budget.spent[workHeld] += t.held.Len()
+	s.work.budget.spent[workLeased] += t.leased.Len()
 	s.work.takenFrom = append(s.work.takenFrom, q.id)
 	return Result{Value: t.serial}
 }

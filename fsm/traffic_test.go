@@ -27,7 +27,7 @@ func recordTraffic(t *testing.T) (logs []recorded.Log) {
 	for seed := range uint64(trafficLogs) {
 		l := recorded.Log{Name: fmt.Sprint("traffic ", seed), Group: 3}
 		x := &traffic{t: t, rng: rand.New(rand.NewPCG(seed, 0)), s: newState(l.Group), sent: recordEntry(&l),
-			clock: command.Clock{WallMillis: 1_000_000}, held: map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{}}
+			clock: command.Clock{WallMillis: 1_000_000}, leased: map[api.SessionID][]api.SettleItem{}, connections: map[api.SessionID]uint32{}}
 		if seed%2 == 1 {
 			x.s.SetBounds(lowBounds(x.rng))
 		}
@@ -53,7 +53,7 @@ type traffic struct {
 	sent  func(*state, []byte)
 	clock command.Clock
 
-	held        map[api.SessionID][]api.SettleItem // deliveries that are not settled yet
+	leased      map[api.SessionID][]api.SettleItem // deliveries that are not settled yet
 	connections map[api.SessionID]uint32
 	next        map[api.SessionID]uint64 // numbers of operations, in this entry
 	last        command.Command          // for repeats
@@ -129,8 +129,8 @@ func (x *traffic) apply(commands ...command.Command) {
 		if e.Request {
 			it.Reason = replies
 		}
-		if !slices.Contains(x.held[e.Session], it) {
-			x.held[e.Session] = append(x.held[e.Session], it)
+		if !slices.Contains(x.leased[e.Session], it) {
+			x.leased[e.Session] = append(x.leased[e.Session], it)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (x *traffic) command() command.Command {
 	h := x.header(id, &info)
 	n := x.rng.IntN(100)
 	switch {
-	case n < 28, n < 62 && len(x.held[id]) == 0:
+	case n < 28, n < 62 && len(x.leased[id]) == 0:
 		to, count, records := x.publish(5)
 		x.last = &command.Publish{OpHeader: h, Queue: to, Count: count, Records: records}
 	case n < 62:
@@ -181,7 +181,7 @@ func (x *traffic) attach(id api.SessionID, info *SessionInfo) command.Command {
 		c.Connection = 1 + x.rng.Uint32N(1000)
 		c.Again = info.Epoch > 0 && x.rng.IntN(2) == 0
 	}
-	for _, it := range x.held[id] {
+	for _, it := range x.leased[id] {
 		if x.rng.IntN(4) > 0 {
 			c.Tokens = append(c.Tokens, it.Token)
 		}
@@ -194,7 +194,7 @@ func (x *traffic) attach(id api.SessionID, info *SessionInfo) command.Command {
 func (x *traffic) interruption(id api.SessionID, info *SessionInfo) command.Command {
 	switch x.rng.IntN(12) {
 	case 0:
-		x.held[id] = nil
+		x.leased[id] = nil
 		return &command.End{Session: id, Connection: x.connections[id], Epoch: info.Epoch}
 	case 1:
 		return &command.Leader{Node: "n1"}
@@ -272,9 +272,9 @@ func (x *traffic) publish(most int) (to string, count uint32, b []byte) {
 // items settles the oldest deliveries of a session. Some messages always fail, and at times all
 // messages of a queue do.
 func (x *traffic) items(id api.SessionID, most int) (items []api.SettleItem) {
-	held := x.held[id]
-	n := min(len(held), 1+x.rng.IntN(most))
-	for _, it := range held[:n] {
+	leased := x.leased[id]
+	n := min(len(leased), 1+x.rng.IntN(most))
+	for _, it := range leased[:n] {
 		it.Action, it.Reason = api.ActionAck, 0
 		failing := it.Place%9 == 0 || uint64(x.clock.LeaseMillis/5000)%5 == it.Incarnation%5
 		switch k := x.rng.IntN(20); {
@@ -291,20 +291,20 @@ func (x *traffic) items(id api.SessionID, most int) (items []api.SettleItem) {
 		}
 		items = append(items, it)
 	}
-	left := slices.Clone(held[n:])
+	left := slices.Clone(leased[n:])
 	for _, it := range items {
 		if it.Action == api.ActionExtend {
 			left = append(left, api.SettleItem{Incarnation: it.Incarnation, Place: it.Place, Token: it.Token})
 		}
 	}
-	x.held[id] = left
+	x.leased[id] = left
 	return items
 }
 
 func (x *traffic) settle(h command.OpHeader) command.Command {
-	if held := x.held[h.Session]; len(held) > 0 && held[0].Reason == replies && x.rng.IntN(5) > 0 {
-		x.held[h.Session] = held[1:]
-		return &command.Reply{OpHeader: h, Incarnation: held[0].Incarnation, Place: held[0].Place, Token: held[0].Token, Records: testRecords(1, 12)}
+	if leased := x.leased[h.Session]; len(leased) > 0 && leased[0].Reason == replies && x.rng.IntN(5) > 0 {
+		x.leased[h.Session] = leased[1:]
+		return &command.Reply{OpHeader: h, Incarnation: leased[0].Incarnation, Place: leased[0].Place, Token: leased[0].Token, Records: testRecords(1, 12)}
 	}
 	return &command.Settle{OpHeader: h, Items: x.items(h.Session, 8)}
 }

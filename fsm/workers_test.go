@@ -99,7 +99,7 @@ var faultCosts = []struct {
 		situation{ackEvery: 20, prefetch: 50, poison: 0.1, outage: minute, tail: noTail}},
 	// Held tasks look like the finished ones of a worker that acks in batches, so the breaker needs longer to open.
 	{"Celery ETA, outage of five minutes", cost{520, 6200, 0}, cost{360, 180, 0},
-		situation{held: 0.5, prefetch: unlimited, outage: 5 * minute}},
+		situation{kept: 0.5, prefetch: unlimited, outage: 5 * minute}},
 	{"rejects, outage of an hour", cost{2, 3900, 3900}, cost{3650, 100, 100},
 		situation{rejects: true, outage: hour, every: second, duration: hour + 5*minute}},
 	{"one broken worker", cost{250, 4300, 12}, cost{10, 150, 0}, situation{broken: 1, work: 400 * time.Millisecond}},

@@ -36,7 +36,7 @@ type situation struct {
 	backlog  int           // messages that are published at faultsBegin
 	poisoned int           // the first ones of the backlog always fail
 	poison   float64       // share of all messages that always fail
-	held     float64       // share that a worker keeps for an hour, like Celery tasks with an ETA
+	kept     float64       // share that a worker keeps for an hour, like Celery tasks with an ETA
 	groups   int
 	tenants  int  // of a fair queue, that share the poison; one more has the healthy messages
 	urgent   bool // poison messages have a higher priority
@@ -82,7 +82,7 @@ func (c cost) within(bound cost) bool {
 
 type job struct {
 	published, acked time.Duration
-	poison, held     bool
+	poison, kept     bool
 }
 
 type worker struct {
@@ -153,7 +153,7 @@ func newWorkerSim(t testing.TB, x situation, v command.Version, breaker bool, se
 func (w *workerSim) plan() {
 	n := 0
 	add := func(at time.Duration, poison bool) {
-		j := &job{published: at, poison: poison || w.random.Float64() < w.poison, held: w.random.Float64() < w.held}
+		j := &job{published: at, poison: poison || w.random.Float64() < w.poison, kept: w.random.Float64() < w.kept}
 		var kind record.Message
 		if w.groups > 0 {
 			kind.GroupKey = fmt.Sprint(n % w.groups)
@@ -242,7 +242,7 @@ func (w *workerSim) cost() cost {
 	var delays []time.Duration
 	for sequence, j := range w.jobs {
 		switch {
-		case j == nil || j.poison || j.held:
+		case j == nil || j.poison || j.kept:
 		case j.acked == 0 && !queued[uint64(sequence)]:
 			c.dead++
 		default:
@@ -271,7 +271,7 @@ func (w *workerSim) consume(k *worker) command.Command {
 
 func (w *workerSim) receive(k *worker, e Effect) {
 	switch session := k.driver; {
-	case w.jobs[e.Place].held:
+	case w.jobs[e.Place].kept:
 		w.after(time.Hour, func() {
 			if k.driver == session {
 				w.settle(k, []Effect{e}, true)

@@ -94,12 +94,12 @@ func TestACancelledSingleActiveConsumerIsNamed(t *testing.T) {
 	first, err := old.Consume("journal", "old", false, false, false, false, nil)
 	require.NoError(t, err)
 	n.publish("journal", "one", "two")
-	held := amqptest.Receive(t, first)
+	leased := amqptest.Receive(t, first)
 	standby, err := node.Channel().Consume("journal", "", false, false, false, false, nil)
 	require.NoError(t, err)
 	require.NoError(t, old.Cancel("old", false))
 
 	require.Regexp(t, `still holds message 0-[1-9]`, n.waitFor("/console/queues/journal", "which is cancelled: old-worker"))
-	require.NoError(t, held.Ack(false))
+	require.NoError(t, leased.Ack(false))
 	require.Equal(t, "two", string(amqptest.Receive(t, standby).Body))
 }

@@ -206,7 +206,7 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 		return nil
 	})
 	require.NoError(t, err)
-	held := amqptest.Receive(t, deliveries)
+	leased := amqptest.Receive(t, deliveries)
 
 	require.Contains(t, n.want(http.StatusUnauthorized, "POST", "/v1/queues/q/take?wait_ms=50000", "Bearer "+short), "expired")
 	amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.ConnectionForced, "the JWT has expired")
@@ -219,7 +219,7 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 		id, err := native.Identity(ctx)
 		return err == nil && id.Login == client.LoginOIDC && time.Until(id.TokenExpires) > time.Minute
 	}, amqptest.Patience, 10*time.Millisecond)
-	require.NoError(t, held.Ack(ctx), "the lease has lasted")
+	require.NoError(t, leased.Ack(ctx), "the lease has lasted")
 	require.NoError(t, got.Ack(false))
 	_, more, err := ch.Get("q", true)
 	require.NoError(t, err)

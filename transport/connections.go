@@ -50,7 +50,7 @@ type ConnectionInfo struct {
 	Sessions               uint32
 	Consumers              uint32
 	Held                   uint64 // messages that its consumers hold
-	HeldSinceMs            int64  // when the message that it has held longest was delivered, or a Celery task's ETA; 0: none is due
+	HeldSinceMs            int64  // when its oldest leased message was delivered, or a Celery task's ETA; 0: none is due
 	Published              uint64
 	PublishedPerKilosecond uint64   // at the speed of the last 10 to 20 s, like Workload
 	Work                   Workload `body:"required"`
@@ -92,7 +92,7 @@ type ConsumerInfo struct {
 	Closing        bool // cancelled, but still holds messages
 	Held           uint32
 	HeldBytes      uint64
-	HeldSinceMs    int64    // when the message that it has held longest was delivered, or a Celery task's ETA; 0: none is due
+	HeldSinceMs    int64    // when its oldest leased message was delivered, or a Celery task's ETA; 0: none is due
 	Work           Workload `body:"required"` // of all consumers of the session on this queue
 
 	Group uint32    // of its queue

@@ -50,7 +50,7 @@ func (q *queue) orderCauses(all *reasons) {
 		all.some(api.ExplainAwaitsRetry, q.count(ready))
 	}
 	if next := q.nextMessage(); q.keepsOrder() && q.active != nil && next != nil && next.suspect {
-		held := uint64(len(q.active.held))
-		all.add(held > 0, fsm.ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: held})
+		leases := uint64(len(q.active.leased))
+		all.add(leases > 0, fsm.ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: leases})
 	}
 }

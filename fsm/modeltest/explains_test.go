@@ -174,7 +174,7 @@ func (x *reasons) some(kind string, n uint64) { x.add(n > 0, fsm.ExplainedCause{
 // consumerCauses adds the causes why no consumer can get the next message.
 func (q *queue) consumerCauses(all *reasons) {
 	next := q.nextMessage()
-	var members, live, standby, full, held, alone, unacked, others, paused, failing, unsettled uint64
+	var members, live, standby, full, ofFull, alone, unacked, others, paused, failing, unsettled uint64
 	for _, c := range q.consumers {
 		switch {
 		case c.closing:
@@ -190,7 +190,7 @@ func (q *queue) consumerCauses(all *reasons) {
 		}
 		live++
 		failing += onlyIf(c.breaker.tripped(), uint64(1))
-		used := len(c.held) + len(c.untaken)
+		used := len(c.leased) + len(c.untaken)
 		unsettled += uint64(used)
 		switch {
 		case c.isReserved():
@@ -202,7 +202,7 @@ func (q *queue) consumerCauses(all *reasons) {
 		case used >= int(c.options.CreditMessages),
 			next != nil && !c.hasRoom(next.size()) && (!next.suspect || c.options.NoAck):
 			full++
-			held += uint64(used)
+			ofFull += uint64(used)
 		case c.options.NoAck && q.breaker.probing() && q.breaker.allows():
 			unacked++
 		}
@@ -212,16 +212,16 @@ func (q *queue) consumerCauses(all *reasons) {
 	all.add(paused > 0 && q.breaker.allows(), fsm.ExplainedCause{Kind: api.ExplainConsumerBreaker, Count: failing, Of: live})
 	aside := uint64(len(q.setAside()))
 	if q.readyWithoutReservation()+aside > 0 && full+alone+unacked+others+paused == live {
-		all.add(full > 0, fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: full, Of: live, Held: held})
+		all.add(full > 0, fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: full, Of: live, Held: ofFull})
 		all.some(api.ExplainAloneHeld, alone)
 		all.some(api.ExplainBreakerNeedsAcks, unacked)
 		all.some(api.ExplainExclusiveWaits, standby)
 	}
 	waits := fsm.ExplainedCause{Kind: api.ExplainAloneWaits}
 	for _, msg := range q.messages {
-		if msg.reservedFor != nil && len(msg.reservedFor.held) > 0 {
+		if msg.reservedFor != nil && len(msg.reservedFor.leased) > 0 {
 			waits.Count++
-			waits.Held += uint64(len(msg.reservedFor.held))
+			waits.Held += uint64(len(msg.reservedFor.leased))
 		}
 	}
 	if aside > 0 && unsettled > 0 && q.idleConsumer() == nil {

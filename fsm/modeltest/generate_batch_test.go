@@ -37,19 +37,19 @@ func (g *generator) carryOnIn(t *rapid.T, q *queue, l *subqueue) Command {
 	if c == nil {
 		return g.bringTogether(t, q, plain, suspect)
 	}
-	held := slices.DeleteFunc(q.messagesOf(l), func(x *message) bool { return x.status != leased })
+	leases := slices.DeleteFunc(q.messagesOf(l), func(x *message) bool { return x.status != leased })
 	switch s := c.session; {
 	case !s.attached():
 	case suspect != nil && suspect.reservedFor == c:
 		if percent(t, "settle the first") < 50 {
-			return g.settleOf(t, c, held)
+			return g.settleOf(t, c, leases)
 		}
-	case plain != nil && plain.seq < held[0].seq && c.started(held[0]):
+	case plain != nil && plain.seq < leases[0].seq && c.started(leases[0]):
 		if percent(t, "lose") < 60 {
 			return Command{Command: &command.Detach{Session: s.id, Connection: s.connection, Epoch: s.epoch, Node: s.node, Cause: command.DetachConnection}}
 		}
-	case len(held) > 1 && percent(t, "give back") < 25:
-		return g.giveBack(t, s, held[0])
+	case len(leases) > 1 && percent(t, "give back") < 25:
+		return g.giveBack(t, s, leases[0])
 	}
 	return Command{}
 }
@@ -87,8 +87,8 @@ func (g *generator) giveBack(t *rapid.T, s *session, msg *message) Command {
 	return Command{Command: &command.Settle{OpHeader: g.headerOf(t, s.id), Items: []api.SettleItem{it}}}
 }
 
-func (g *generator) settleOf(t *rapid.T, c *consumer, held []*message) Command {
+func (g *generator) settleOf(t *rapid.T, c *consumer, leases []*message) Command {
 	it := g.item(t, c.session)
-	g.name(t, &it, held)
+	g.name(t, &it, leases)
 	return Command{Command: &command.Settle{OpHeader: g.headerOf(t, c.session.id), Items: []api.SettleItem{it}}}
 }

@@ -62,7 +62,7 @@ func (g *generator) crashCommand(t *rapid.T) Command {
 	case s == nil:
 		return Command{Command: &command.Open{Session: sessionID(i), Secret: secret(i), Principal: "p"}}
 	case !s.attached():
-		if s.graceEnd != 0 && len(g.held(s)) > 0 {
+		if s.graceEnd != 0 && len(g.leased(s)) > 0 {
 			return Command{Command: &command.Checkpoint{}} // it stays away until its leases end
 		}
 		return g.attachOf(t, i)
@@ -85,10 +85,10 @@ func (g *generator) crashCommand(t *rapid.T) Command {
 	case !slices.ContainsFunc(s.consumerList(), func(c *consumer) bool { return c.queue == q }):
 		return Command{Command: &command.Consume{OpHeader: g.headerOf(t, s.id), Consumer: uint32(pick(t, 1, 8, "consumer")), Queue: name,
 			CreditMessages: uint32(choose(t, "credit", 3, 8, 20)), Concurrency: 2}}
-	case len(g.held(s)) > 0 && percent(t, "crash") < 12 && (!g.outage || percent(t, "in an outage") < 5):
+	case len(g.leased(s)) > 0 && percent(t, "crash") < 12 && (!g.outage || percent(t, "in an outage") < 5):
 		return Command{Command: &command.Detach{Session: s.id, Connection: s.connection, Epoch: s.epoch, Node: s.node, Cause: command.DetachConnection}}
-	case len(g.held(s)) > 0 && !g.outage && percent(t, "settle") < 25:
-		return g.settleOf(t, g.held(s)[0].holder, g.held(s))
+	case len(g.leased(s)) > 0 && !g.outage && percent(t, "settle") < 25:
+		return g.settleOf(t, g.leased(s)[0].holder, g.leased(s))
 	case g.m.version >= 3 && percent(t, "take") < 10:
 		return g.settleTaken(t)
 	}

@@ -71,11 +71,11 @@ func (g *generator) outageCommand(t *rapid.T) Command {
 	case q.breaker.byHand:
 		return Command{Command: &command.Breaker{OpHeader: g.headerOf(t, s.id), Queue: q.name, Action: api.BreakerClose}}
 	}
-	held := slices.DeleteFunc(g.held(s), func(msg *message) bool { return msg.holder.queue != q })
-	if len(held) == 0 || percent(t, "settle") >= 60 {
+	leases := slices.DeleteFunc(g.leased(s), func(msg *message) bool { return msg.holder.queue != q })
+	if len(leases) == 0 || percent(t, "settle") >= 60 {
 		return g.crashCommand(t)
 	}
-	msg := choose(t, "which", held[0], held[0], held[len(held)-1])
+	msg := choose(t, "which", leases[0], leases[0], leases[len(leases)-1])
 	it := api.SettleItem{Incarnation: q.id, Place: msg.seq, Token: msg.token, Action: api.ActionNack,
 		Reason: choose(t, "reason", api.ReasonMessage, api.ReasonMessage, api.ReasonDownstream)}
 	switch chance := percent(t, "outcome"); {

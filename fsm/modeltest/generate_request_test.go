@@ -69,7 +69,7 @@ func (g *generator) reply(t *rapid.T) Command {
 	it := g.item(t, s)
 	var asked []*message
 	if s != nil {
-		for _, msg := range g.held(s) {
+		for _, msg := range g.leased(s) {
 			if msg.request {
 				asked = append(asked, msg)
 			}

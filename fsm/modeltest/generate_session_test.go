@@ -32,7 +32,7 @@ func (g *generator) attachOf(t *rapid.T, i int) Command {
 	x := &command.Attach{Session: sessionID(i), Secret: secret(i), Epoch: 1, Node: choose(t, "node", nodes...)}
 	if s := g.m.sessions[x.Session]; s != nil {
 		x.Epoch = max(1, s.epoch)
-		for _, msg := range g.held(s) {
+		for _, msg := range g.leased(s) {
 			if percent(t, "knows") < 60 {
 				x.Tokens = append(x.Tokens, msg.token)
 			}

@@ -52,9 +52,9 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	}
 	switch chance := percent(t, "delivery"); {
 	case chance < 80:
-		g.name(t, &it, g.held(s))
+		g.name(t, &it, g.leased(s))
 	case chance < 90:
-		g.name(t, &it, g.held(nil))
+		g.name(t, &it, g.leased(nil))
 	case chance < 96 && len(g.stale) > 0:
 		old := choose(t, "stale", g.stale...)
 		it.Incarnation, it.Place, it.Token = old.Incarnation, old.Place, old.Token
@@ -80,7 +80,7 @@ func (g *generator) name(t *rapid.T, it *api.SettleItem, all []*message) {
 	if len(all) == 0 {
 		return
 	}
-	msg := choose(t, "held", all...)
+	msg := choose(t, "leased", all...)
 	it.Incarnation, it.Place, it.Token = msg.holder.queue.id, msg.seq, msg.token
 	switch b := msg.holder.queue.breaker; { // otherwise it would rarely open, and rarely close again
 	case msg.probe != 0 && percent(t, "good") < 70:
@@ -92,18 +92,18 @@ func (g *generator) name(t *rapid.T, it *api.SettleItem, all []*message) {
 	g.stale = g.stale[max(0, len(g.stale)-staleMax):]
 }
 
-// held returns the messages of a session; nil: of all sessions.
-func (g *generator) held(s *session) (all []*message) {
+// leased returns the messages of a session; nil: of all sessions.
+func (g *generator) leased(s *session) (all []*message) {
 	sessions := []*session{s}
 	if s == nil {
 		sessions = g.m.sessionList()
 		for _, c := range g.m.takeList() {
-			all = append(all, c.held...)
+			all = append(all, c.leased...)
 		}
 	}
 	for _, s := range sessions {
 		for _, c := range s.consumerList() {
-			all = append(all, c.held...)
+			all = append(all, c.leased...)
 		}
 	}
 	return all

@@ -76,7 +76,7 @@ func (g *generator) endTakes() []Command {
 	id := sessionID(9)
 	nacks := &command.Settle{OpHeader: command.OpHeader{Session: id, Number: 1}}
 	for _, c := range g.m.takeList() {
-		for _, msg := range c.held {
+		for _, msg := range c.leased {
 			nacks.Items = append(nacks.Items, api.SettleItem{Incarnation: c.queue.id, Place: msg.seq, Token: msg.token,
 				Action: api.ActionNack, Reason: api.ReasonShutdown})
 		}

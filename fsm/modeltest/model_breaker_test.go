@@ -80,7 +80,7 @@ func (c *consumer) passedBy(failed *message) (n int) {
 	if failed.token <= b.passedToken {
 		return -onlyIf(failed.attempts == 1, 1)
 	}
-	before := slices.DeleteFunc(slices.Clone(c.held), func(msg *message) bool { return msg.token > failed.token })
+	before := slices.DeleteFunc(slices.Clone(c.leased), func(msg *message) bool { return msg.token > failed.token })
 	for _, msg := range before[max(0, len(before)-20):] {
 		n += onlyIf(msg.token > b.passedToken && msg.attempts == 1, 1)
 	}

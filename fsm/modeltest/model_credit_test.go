@@ -19,12 +19,12 @@ func (m *Model) consumersMax() int {
 // creditBeside returns the credit that the consumers of a session use, without one of them.
 func (m *Model) creditBeside(s *session, without *consumer) (sum int) {
 	for _, c := range s.consumers {
-		switch held := len(c.held) + len(c.untaken); {
+		switch used := len(c.leased) + len(c.untaken); {
 		case c == without:
 		case c.closing && m.version >= 3:
-			sum += held
+			sum += used
 		default:
-			sum += max(held, int(c.options.CreditMessages))
+			sum += max(used, int(c.options.CreditMessages))
 		}
 	}
 	return sum

@@ -85,7 +85,7 @@ func (m *Model) nextDelivery(q *queue) (*message, *consumer) {
 		if c == nil {
 			return nil, nil
 		}
-		if msg.suspect && len(c.held) > 0 {
+		if msg.suspect && len(c.leased) > 0 {
 			m.reserve(msg, c)
 			continue
 		}
@@ -122,7 +122,7 @@ func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 		msg.probe = b.number
 	}
 	c.setTimer(msg.deadline)
-	c.held = append(c.held, msg)
+	c.leased = append(c.leased, msg)
 	msg.subqueue.given++
 	m.rotate(c)
 	return m.sameEffect(e, c.delivery(msg))
@@ -177,18 +177,18 @@ func (m *Model) rotate(c *consumer) {
 
 // isAvailable reports whether the consumer can get messages.
 func (c *consumer) isAvailable() bool {
-	return c.session.attached() && !c.closing && len(c.held)+len(c.untaken) < int(c.options.CreditMessages) &&
+	return c.session.attached() && !c.closing && len(c.leased)+len(c.untaken) < int(c.options.CreditMessages) &&
 		!c.hasSuspect() && c.breaker.allows()
 }
 
 // hasRoom reports whether the consumer's credit is sufficient for a message of this size. A
 // consumer without messages can get one of any size.
 func (c *consumer) hasRoom(size uint64) bool {
-	n := len(c.held) + len(c.untaken)
+	n := len(c.leased) + len(c.untaken)
 	if c.taker.User == "" {
 		size = min(size, api.MaxMessageBytes)
 	}
-	return n == 0 || (n < int(c.options.CreditMessages) && c.heldBytes()+size <= uint64(c.options.CreditBytes))
+	return n == 0 || (n < int(c.options.CreditMessages) && c.leasedBytes()+size <= uint64(c.options.CreditBytes))
 }
 
 // servable returns the first message of a subqueue if it can be delivered now, or nil. A
@@ -291,7 +291,7 @@ func (q *queue) nextConsumer(msg *message) *consumer {
 			if c != l.last {
 				continue
 			}
-			if *q.version >= 6 && q.holder(l) == nil && !msg.suspect && len(c.held) > 2*len(can[0].held) {
+			if *q.version >= 6 && q.holder(l) == nil && !msg.suspect && len(c.leased) > 2*len(can[0].leased) {
 				return can[0]
 			}
 			return c
@@ -335,7 +335,7 @@ func (q *queue) nextActive() (oldest *consumer) {
 	if !q.settings.Exclusive {
 		return nil
 	}
-	if a := q.active; a != nil && a.queue == q && (a.expected() || len(a.held) > 0) && q.hasConsumer(a) {
+	if a := q.active; a != nil && a.queue == q && (a.expected() || len(a.leased) > 0) && q.hasConsumer(a) {
 		return a
 	}
 	for _, c := range q.consumers {
@@ -367,7 +367,7 @@ func (q *queue) leaseEnded(l *subqueue) {
 
 // hasSuspect reports whether the consumer has a suspected message, or is reserved for one.
 func (c *consumer) hasSuspect() bool {
-	for _, msg := range c.held {
+	for _, msg := range c.leased {
 		if msg.suspect {
 			return true
 		}
@@ -396,7 +396,7 @@ func (q *queue) consumerForSuspect(size uint64) *consumer {
 		}
 	}
 	for _, c := range all {
-		if len(c.held) == 0 {
+		if len(c.leased) == 0 {
 			return c
 		}
 	}
@@ -414,7 +414,7 @@ func (m *Model) reserve(msg *message, c *consumer) {
 // readyReservation returns a message whose reserved consumer has settled all others.
 func (q *queue) readyReservation() (*message, *consumer) {
 	for _, msg := range q.messages {
-		if c := msg.reservedFor; c != nil && len(c.held) == 0 {
+		if c := msg.reservedFor; c != nil && len(c.leased) == 0 {
 			return msg, c
 		}
 	}

@@ -349,7 +349,7 @@ func isCause(got, want api.Cause) bool {
 
 // work counts what each entry may do only a limited amount of. An operation that fails does
 // not give its part back, as the work was done.
-type work struct{ subqueues, fanOut, held, scheduled, trimmed int }
+type work struct{ subqueues, fanOut, leased, scheduled, trimmed int }
 
 // affords adds n to done. It returns false, and adds nothing, if the entry would exceed its
 // limit. The first operation is always allowed.
@@ -400,7 +400,7 @@ func (q *queue) leaseCount() (n int) {
 // attachWork returns the number of a session's consumers and their messages.
 func (s *session) attachWork() (n int) {
 	for _, c := range s.consumerList() {
-		n += 1 + len(c.held)
+		n += 1 + len(c.leased)
 	}
 	return n
 }

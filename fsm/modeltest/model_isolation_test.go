@@ -60,7 +60,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			q.updateTurns()
 			continue
 		case q.keepsOrder():
-			if c := q.consumerForSuspect(msg.size()); c != nil && len(c.held) == 0 {
+			if c := q.consumerForSuspect(msg.size()); c != nil && len(c.leased) == 0 {
 				return msg, c
 			}
 		case len(q.setAside()) < m.bounds.Suspects:
@@ -85,7 +85,7 @@ func (q *queue) idleConsumer() *consumer {
 		return nil
 	}
 	for _, c := range []*consumer{q.reservation.consumer, q.consumerForSuspect(aside[0].size())} {
-		if c != nil && len(c.held) == 0 {
+		if c != nil && len(c.leased) == 0 {
 			return c
 		}
 	}
@@ -104,11 +104,11 @@ func (m *Model) reserveForSuspects(q *queue) {
 	if aside := q.setAside(); len(aside) == 0 || m.hasExpired(aside[0]) || q.reservation != (reservation{}) {
 		return
 	}
-	busy := slices.DeleteFunc(slices.Clone(q.available), func(c *consumer) bool { return len(c.held) == 0 || !q.mayReceive(c) || c.isTake() })
+	busy := slices.DeleteFunc(slices.Clone(q.available), func(c *consumer) bool { return len(c.leased) == 0 || !q.mayReceive(c) || c.isTake() })
 	if len(busy) == 0 {
 		return
 	}
-	c := slices.MaxFunc(busy, func(a, b *consumer) int { return int(a.held[0].token) - int(b.held[0].token) })
+	c := slices.MaxFunc(busy, func(a, b *consumer) int { return int(a.leased[0].token) - int(b.leased[0].token) })
 	q.reservation = reservation{consumer: c, until: m.clock.LeaseMillis + api.ReservationMillis}
 	m.updateAvailable(c)
 }

@@ -178,7 +178,7 @@ func (m *Model) delete(x *command.QueueDelete) Outcome {
 	messages := uint64(len(q.messages) + len(q.dlq.messages))
 	consumers := uint64(0)
 	for _, c := range slices.Concat(q.consumers, q.dlq.consumers) {
-		if m.version < 2 || c.session.attached() || c.awaited() || len(c.held) > 0 {
+		if m.version < 2 || c.session.attached() || c.awaited() || len(c.leased) > 0 {
 			consumers++
 		}
 	}
@@ -237,7 +237,7 @@ func (m *Model) purge(x *command.QueuePurge) Outcome {
 		if q.dlq != nil {
 			e.destination = behind
 		}
-		m.endLease(q.takes[0].held[0], e)
+		m.endLease(q.takes[0].leased[0], e)
 	}
 	h := &discarded{queue: q.name, kind: api.TracePurged}
 	for _, msg := range slices.Clone(q.messages) {

@@ -131,20 +131,20 @@ func (m *Model) replyTo(x *command.Reply, c Command, got fsm.Result) Outcome {
 		return answer(api.CodeTooLarge)
 	}
 	it := api.SettleItem{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Action: api.ActionAck}
-	held, v := m.checkSettle(m.sessions[x.Session], it)
+	request, v := m.checkSettle(m.sessions[x.Session], it)
 	switch {
-	case held == nil:
+	case request == nil:
 		return Outcome{Code: v.Code, Cause: v.Cause}
-	case held.holder.isTake():
+	case request.holder.isTake():
 		return Outcome{Code: api.CodeLeaseLost, Cause: api.CauseNotHolder}
-	case !held.request:
+	case !request.request:
 		return answer(api.CodeInvalid)
 	}
-	if r, _ := m.requestOf(held); r != nil {
+	if r, _ := m.requestOf(request); r != nil {
 		r.answerID = api.MessageID{Group: m.group, Index: m.index, Position: got.Position}
 		r.body = d.Record
 	}
-	m.settleOne(held, it)
+	m.settleOne(request, it)
 	return answer(api.CodeOK)
 }
 

@@ -41,7 +41,7 @@ func (m *Model) attach(x *command.Attach) Outcome {
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	case x.Epoch == 0 || x.Node == "" || len(x.Node) > api.MaxNodeBytes || !slices.IsSorted(x.Tokens):
 		return answer(api.CodeInvalid)
-	case !affords(&m.work.held, s.attachWork(), m.bounds.Held):
+	case !affords(&m.work.leased, s.attachWork(), m.bounds.Held):
 		return busy(api.CauseEntry)
 	}
 	if s.attached() && (x.Epoch > s.epoch || s.isFenced(x.Connection)) {
@@ -58,11 +58,11 @@ func (m *Model) attach(x *command.Attach) Outcome {
 	}
 	for _, c := range s.consumerList() {
 		c.taken, c.untaken, c.timerAt, c.awaitedUntil = c.assigned, nil, 0, 0
-		for _, held := range c.held {
-			held.deadline = max(held.deadline, m.clock.LeaseMillis+held.leaseMillis/2)
-			c.setTimer(held.deadline)
-			if !slices.Contains(x.Tokens, held.token) {
-				m.effects = append(m.effects, c.delivery(held))
+		for _, msg := range c.leased {
+			msg.deadline = max(msg.deadline, m.clock.LeaseMillis+msg.leaseMillis/2)
+			c.setTimer(msg.deadline)
+			if !slices.Contains(x.Tokens, msg.token) {
+				m.effects = append(m.effects, c.delivery(msg))
 			}
 		}
 		m.updateAvailable(c)
@@ -93,9 +93,9 @@ func (m *Model) detachSession(s *session, grace int64) {
 	if m.version >= 7 && grace == api.GraceNodeMillis {
 		for _, c := range s.consumers {
 			c.awaitedUntil = m.clock.LeaseMillis + api.AwaitConsumerMillis
-			free := max(0, int(c.options.CreditMessages)-len(c.held)-len(c.untaken))
+			free := max(0, int(c.options.CreditMessages)-len(c.leased)-len(c.untaken))
 			bytes := uint64(c.options.CreditBytes)
-			c.awaitedCredit = onlyIf(free > 0 && c.queue.mayReceive(c), amount{uint64(free), bytes - min(bytes, c.heldBytes())})
+			c.awaitedCredit = onlyIf(free > 0 && c.queue.mayReceive(c), amount{uint64(free), bytes - min(bytes, c.leasedBytes())})
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (m *Model) endProcess(p command.Process) Outcome {
 		s.graceEnd, s.idleEnd = min(s.graceEnd, now), min(s.idleEnd, now)
 		for _, c := range s.tiedTakes {
 			c.timerAt = min(c.timerAt, now)
-			for _, msg := range c.held {
+			for _, msg := range c.leased {
 				msg.deadline = min(msg.deadline, now)
 			}
 		}
@@ -179,11 +179,11 @@ func (m *Model) removeSession(s *session) {
 // endConsumer ends a consumer. Its messages return to the queue without a failure.
 func (m *Model) endConsumer(c *consumer, why api.Cause) {
 	started := map[*message]bool{}
-	for _, held := range c.held {
-		started[held] = c.started(held)
+	for _, msg := range c.leased {
+		started[msg] = c.started(msg)
 	}
-	for _, held := range slices.Clone(c.held) {
-		m.endLease(held, ending{cause: why, responderLost: why == api.CauseSessionEnded || started[held]})
+	for _, msg := range slices.Clone(c.leased) {
+		m.endLease(msg, ending{cause: why, responderLost: why == api.CauseSessionEnded || started[msg]})
 	}
 	m.removeConsumer(c)
 }
@@ -261,7 +261,7 @@ func (m *Model) cancel(x *command.Cancel) Outcome {
 	}
 	c.closing = true
 	m.unreserve(c)
-	if x.Return || len(c.held) == 0 {
+	if x.Return || len(c.leased) == 0 {
 		m.endConsumer(c, api.CauseSettled)
 	}
 	return Outcome{Code: api.CodeOK, Value: c.queue.id}

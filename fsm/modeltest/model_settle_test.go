@@ -24,11 +24,11 @@ func (m *Model) settle(x *command.Settle) Outcome {
 	}
 	items := make([]api.Verdict, n)
 	for i, it := range x.Items {
-		var held *message
+		var msg *message
 		if q, late := m.lateAcked(it); late != nil {
 			m.ackLate(q, late)
-		} else if held, items[i] = m.checkSettle(s, it); held != nil {
-			m.settleOne(held, it)
+		} else if msg, items[i] = m.checkSettle(s, it); msg != nil {
+			m.settleOne(msg, it)
 		}
 	}
 	return Outcome{Items: items}
@@ -38,17 +38,17 @@ func (m *Model) settle(x *command.Settle) Outcome {
 func (m *Model) firstRefused(s *session, items []api.SettleItem, lateAcks bool) api.Verdict {
 	ended := map[*message]bool{}
 	for _, it := range items {
-		held, v := m.checkSettle(s, it)
+		msg, v := m.checkSettle(s, it)
 		if _, late := m.lateAcked(it); late != nil && lateAcks {
-			held, v = late, api.Verdict{}
+			msg, v = late, api.Verdict{}
 		}
 		if v.Code != api.CodeOK {
 			return v
 		}
-		if ended[held] {
+		if ended[msg] {
 			return api.Verdict{Code: api.CodeLeaseLost, Cause: api.CauseSettled}
 		}
-		ended[held] = it.Action != api.ActionExtend
+		ended[msg] = it.Action != api.ActionExtend
 	}
 	return api.Verdict{}
 }
@@ -64,41 +64,41 @@ func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdic
 		it.Action == api.ActionNack && it.DelayMs > api.MaxRetryMillis:
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
-	held, cause := m.lookup(s, it)
-	if held == nil {
+	msg, cause := m.lookup(s, it)
+	if msg == nil {
 		return nil, api.Verdict{Code: api.CodeLeaseLost, Cause: cause}
 	}
-	if held.holder.isTake() && it.Action == api.ActionExtend && it.DelayMs > api.MaxLeaseMillis {
+	if msg.holder.isTake() && it.Action == api.ActionExtend && it.DelayMs > api.MaxLeaseMillis {
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
-	if held.holder.repeated && it.Action == api.ActionNack && it.Reason == api.ReasonUnstarted {
+	if msg.holder.repeated && it.Action == api.ActionNack && it.Reason == api.ReasonUnstarted {
 		return nil, api.Verdict{Code: api.CodeLeaseLost, Cause: api.CauseNotHolder}
 	}
-	return held, api.Verdict{}
+	return msg, api.Verdict{}
 }
 
-func (m *Model) settleOne(held *message, it api.SettleItem) {
+func (m *Model) settleOne(msg *message, it api.SettleItem) {
 	e := ending{cause: api.CauseSettled, text: it.Error}
 	switch it.Action {
 	case api.ActionHold:
-		held.refused = true
+		msg.refused = true
 		m.arrived++
 		return
 	case api.ActionExtend:
-		held.extended = true
-		if c := held.holder; c.isTake() {
+		msg.extended = true
+		if c := msg.holder; c.isTake() {
 			c.attemptID = ""
-			held.leaseMillis = int64(cmp.Or(it.DelayMs, c.queue.settings.LeaseMs))
-			c.setTimer(m.clock.LeaseMillis + held.leaseMillis)
+			msg.leaseMillis = int64(cmp.Or(it.DelayMs, c.queue.settings.LeaseMs))
+			c.setTimer(m.clock.LeaseMillis + msg.leaseMillis)
 		}
-		held.deadline = m.clock.LeaseMillis + held.leaseMillis
+		msg.deadline = m.clock.LeaseMillis + msg.leaseMillis
 		return
 	case api.ActionAck:
 		e.destination, e.outcome = done, succeeded
 	case api.ActionReject:
 		e.destination, e.outcome, e.recorded = dead, failed, true
 	case api.ActionNack:
-		if held.holder.queue.settings.Exclusive || held.subqueue.group != "" {
+		if msg.holder.queue.settings.Exclusive || msg.subqueue.group != "" {
 			switch it.Reason {
 			case api.ReasonAbandoned:
 				it.Reason = api.ReasonMessage
@@ -116,25 +116,25 @@ func (m *Model) settleOne(held *message, it api.SettleItem) {
 		case api.ReasonDownstream:
 			e.outcome = downstream
 		case api.ReasonLeft:
-			attempts := min(held.attempts, held.forgotten+uint32(len(held.history))+1)
-			e.retryDelay = held.expires == 0 && (m.version < 10 || attempts >= 3)
-			life := held.expires - m.clock.SteadyMillis
-			e.stays = held.expires != 0 && life < m.clock.WallMillis-held.enqueued
+			attempts := min(msg.attempts, msg.forgotten+uint32(len(msg.history))+1)
+			e.retryDelay = msg.expires == 0 && (m.version < 10 || attempts >= 3)
+			life := msg.expires - m.clock.SteadyMillis
+			e.stays = msg.expires != 0 && life < m.clock.WallMillis-msg.enqueued
 			if m.version >= 10 && attempts < 10 {
 				e.longest = 1000 << (2 * attempts) / 16
-			} else if m.version >= 10 && held.expires != 0 && !e.stays && life < 3_600_000 && held.holder.queue.nextLasts(held) {
+			} else if m.version >= 10 && msg.expires != 0 && !e.stays && life < 3_600_000 && msg.holder.queue.nextLasts(msg) {
 				e.stays, e.stepsAside = true, min(4000<<min(2*(attempts-10), 20), life/4)
 			}
 		}
 	}
-	m.endLease(held, e)
+	m.endLease(msg, e)
 }
 
 // nextLasts reports whether the first message that is ready beside a leased one, or leased behind it, has no TTL.
-func (q *queue) nextLasts(held *message) bool {
+func (q *queue) nextLasts(given *message) bool {
 	for _, msg := range q.messages {
-		waits := msg.status == ready && msg.subqueue == held.subqueue && !msg.aside && msg.reservedFor == nil
-		if waits || (msg.status == leased && msg.seq > held.seq) {
+		waits := msg.status == ready && msg.subqueue == given.subqueue && !msg.aside && msg.reservedFor == nil
+		if waits || (msg.status == leased && msg.seq > given.seq) {
 			return msg.expires == 0
 		}
 	}
@@ -330,7 +330,7 @@ func (m *Model) truncate(text string) string {
 // removeIfDone removes a cancelled consumer without messages.
 func (m *Model) removeIfDone(c *consumer) {
 	switch {
-	case !c.closing || len(c.held) > 0:
+	case !c.closing || len(c.leased) > 0:
 	case c.isTake():
 		c.queue.takes = slices.DeleteFunc(c.queue.takes, func(x *consumer) bool { return x == c })
 	default:
@@ -391,8 +391,8 @@ func (m *Model) settleAndPublish(s *session, x *command.Commit, parts []part, go
 func (m *Model) settleActions(s *session, items []api.SettleItem, actions ...api.Action) {
 	for _, it := range items {
 		if slices.Contains(actions, it.Action) {
-			held, _ := m.checkSettle(s, it)
-			m.settleOne(held, it)
+			msg, _ := m.checkSettle(s, it)
+			m.settleOne(msg, it)
 		}
 	}
 }

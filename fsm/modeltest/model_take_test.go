@@ -31,12 +31,12 @@ func (m *Model) take(x *command.Take, run runner) Outcome {
 	if c == nil {
 		return o
 	}
-	if repeated && !affords(&m.work.held, len(c.held), m.bounds.Held) {
+	if repeated && !affords(&m.work.leased, len(c.leased), m.bounds.Held) {
 		return busy(api.CauseWindow)
 	}
 	receiver := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}
 	if repeated {
-		m.sendHeld(c, x)
+		m.sendLeased(c, x)
 	}
 	m.consumerClosed(receiver, api.CodeOK)
 	o.Value = uint64(api.TookAll)
@@ -69,7 +69,7 @@ func (m *Model) startTake(x *command.Take) Outcome {
 		return answer(api.CodeNotFound)
 	case len(m.takeList()) >= m.takesLimit(q) && m.takeToRepeat(q, x) == nil:
 		return busy(api.CauseSessions)
-	case !affords(&m.work.held, 1, m.bounds.Held):
+	case !affords(&m.work.leased, 1, m.bounds.Held):
 		return busy(api.CauseEntry)
 	case m.locked(q, x.Session):
 		return q.lock()
@@ -100,7 +100,7 @@ func (m *Model) startTake(x *command.Take) Outcome {
 	q.takes = append(q.takes, c)
 	m.updateAvailable(c)
 	m.deliverInCommand(q)
-	m.work.held += len(c.held)
+	m.work.leased += len(c.leased)
 	c.session, c.number, c.closing = &session{}, 0, true
 	m.updateAvailable(c)
 	m.removeIfDone(c)
@@ -125,18 +125,18 @@ func (m *Model) repeatTake(c *consumer, x *command.Take) Outcome {
 		millis = int64(c.queue.settings.LeaseMs)
 	}
 	c.repeated, c.timerAt = true, max(1, m.clock.LeaseMillis+millis)
-	for _, msg := range c.held {
+	for _, msg := range c.leased {
 		msg.leaseMillis, msg.deadline = millis, c.timerAt
 	}
-	m.sendHeld(c, x)
-	m.work.held += len(c.held)
+	m.sendLeased(c, x)
+	m.work.leased += len(c.leased)
 	return Outcome{Code: api.CodeOK, Value: c.serial}
 }
 
-// sendHeld sends the leases of a take to the session of x, as far as they fit into its bytes.
-func (m *Model) sendHeld(c *consumer, x *command.Take) {
+// sendLeased sends the leases of a take to the session of x, as far as they fit into its bytes.
+func (m *Model) sendLeased(c *consumer, x *command.Take) {
 	receiver, bytes := &consumer{session: m.sessions[x.Session], number: x.Consumer, queue: c.queue}, uint64(0)
-	for i, msg := range c.held {
+	for i, msg := range c.leased {
 		bytes += msg.size()
 		if i > 0 && bytes > uint64(cmp.Or(x.MaxBytes, api.MaxTakeBytes)) {
 			return

@@ -217,7 +217,7 @@ type consumer struct {
 	serial    uint64
 	queue     *queue
 	options   command.Consume // with defaults
-	held      []*message
+	leased    []*message
 	timerAt   int64 // when its leases are checked next; 0: no timer
 	assigned  uint64
 	taken     uint64
@@ -294,8 +294,8 @@ func (q *queue) fits(size uint64) api.Cause {
 	return api.CauseNone
 }
 
-func (c *consumer) heldBytes() (n uint64) {
-	for _, m := range c.held {
+func (c *consumer) leasedBytes() (n uint64) {
+	for _, m := range c.leased {
 		n += m.size()
 	}
 	for _, size := range c.untaken {
@@ -307,11 +307,11 @@ func (c *consumer) heldBytes() (n uint64) {
 // started reports whether the consumer can have begun to process a message: the message is
 // among the oldest of its unsettled ones, or its lease was extended.
 func (c *consumer) started(m *message) bool {
-	return m.extended || slices.Index(c.held, m) < int(c.options.Concurrency)
+	return m.extended || slices.Index(c.leased, m) < int(c.options.Concurrency)
 }
 
 func (c *consumer) drop(m *message) {
-	c.held = slices.DeleteFunc(c.held, func(x *message) bool { return x == m })
+	c.leased = slices.DeleteFunc(c.leased, func(x *message) bool { return x == m })
 }
 
 func (s *session) attached() bool { return s.node != "" }
@@ -455,7 +455,7 @@ func (x *session) info() fsm.SessionInfo {
 		i.Consumers = append(i.Consumers, fsm.ConsumerInfo{
 			Consumer: c.number, Incarnation: c.queue.id, CreditMessages: c.options.CreditMessages,
 			CreditBytes: c.options.CreditBytes, Concurrency: c.options.Concurrency, NoAck: c.options.NoAck,
-			LeaseMillis: c.options.LeaseMillis, Held: len(c.held) + len(c.untaken), HeldBytes: c.heldBytes(),
+			LeaseMillis: c.options.LeaseMillis, Held: len(c.leased) + len(c.untaken), HeldBytes: c.leasedBytes(),
 			Assigned: c.assigned, Taken: c.taken, Closing: c.closing,
 		})
 	}
@@ -478,7 +478,7 @@ func (q *queue) String() string {
 	}
 	fmt.Fprintf(&b, "        starvation guard %v, bucket %+v, breaker %+v\n", q.passedOver, q.bucket, q.breaker)
 	for _, c := range q.available {
-		fmt.Fprintf(&b, "        consumer %s holds %d, %+v\n", c, len(c.held), c.options)
+		fmt.Fprintf(&b, "        consumer %s holds %d, %+v\n", c, len(c.leased), c.options)
 	}
 	for _, msg := range q.messages {
 		fmt.Fprintf(&b, "        message %d state %d subqueue %+v size %d at %d expires %d attempts %d holder %s suspect %v reserved for %s\n", msg.seq, msg.status,

@@ -245,7 +245,7 @@ func (m *Model) expireLeases(c *consumer) {
 	c.timerAt = 0
 	started := map[*message]bool{}
 	var due []*message
-	for _, msg := range c.held {
+	for _, msg := range c.leased {
 		if msg.deadline <= m.clock.LeaseMillis {
 			due = append(due, msg)
 			started[msg] = c.started(msg)
@@ -275,10 +275,10 @@ func (m *Model) endGrace(s *session) {
 	s.graceEnd = 0
 	for _, c := range s.consumerList() {
 		started := map[*message]bool{}
-		for _, msg := range c.held {
+		for _, msg := range c.leased {
 			started[msg] = c.started(msg)
 		}
-		for _, msg := range slices.Clone(c.held) {
+		for _, msg := range slices.Clone(c.leased) {
 			e := ending{cause: api.CauseSessionEnded, responderLost: true, recorded: true, text: noteLost}
 			if started[msg] {
 				e.failed, e.retryDelay, e.crash = true, true, true

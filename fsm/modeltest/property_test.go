@@ -73,7 +73,7 @@ type history struct {
 	index    uint64
 	clock    command.Clock
 	log      []logged
-	held     *pinned
+	pin      *pinned
 	traced   traced
 	files    body.MemoryFiles // with bodies of all states
 }
@@ -230,7 +230,7 @@ func (h *history) follow(t *rapid.T, entry []byte) {
 		h.replica = h.restored(t, h.replica)
 	case 2:
 		h.unpin(t)
-		h.held = &pinned{h.state.Snapshot(), h.state.Hash()}
+		h.pin = &pinned{h.state.Snapshot(), h.state.Hash()}
 	case 3:
 		h.unpin(t)
 	case 4:
@@ -287,12 +287,12 @@ func (h *history) entryWithoutModel(t *rapid.T, clock command.Clock) []byte {
 
 // unpin writes the pinned snapshot. The entries since then must not have changed it.
 func (h *history) unpin(t *rapid.T) {
-	if h.held == nil {
+	if h.pin == nil {
 		return
 	}
 	var file bytes.Buffer
-	_, err := h.held.snapshot.WriteTo(&file)
-	h.held.snapshot.Release()
+	_, err := h.pin.snapshot.WriteTo(&file)
+	h.pin.snapshot.Release()
 	if err != nil {
 		t.Fatalf("write the snapshot held: %v", err)
 	}
@@ -300,10 +300,10 @@ func (h *history) unpin(t *rapid.T) {
 	if err != nil {
 		t.Fatalf("restore the snapshot held: %v", err)
 	}
-	if back.Hash() != h.held.hash {
+	if back.Hash() != h.pin.hash {
 		t.Fatalf("the snapshot of %d changed while it was held", back.Index())
 	}
-	h.held = nil
+	h.pin = nil
 	h.cover.seen["restored from a snapshot"]++
 }
 

@@ -58,7 +58,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 			due = earlier(due, x.idleEnd)
 		}
 		for _, c := range x.consumers {
-			for _, msg := range c.held {
+			for _, msg := range c.leased {
 				needs = true
 				if x.attached() {
 					due = earlier(due, msg.deadline)

@@ -57,18 +57,18 @@ func (r *run) inspect() (busy string) {
 
 func (r *run) isBusy(q *ferry.QueueInfo) bool {
 	u := r.useOf(q.Name)
-	keepsOrder := q.Settings.Exclusive && (q.Retrying > 0 || u.held > u.consumed)
+	keepsOrder := q.Settings.Exclusive && (q.Retrying > 0 || u.leased > u.consumed)
 	delivers := q.Ready > 0 && u.consumers > 0 && !u.full && !keepsOrder
 	retries := q.Retrying > 0 && strings.HasSuffix(q.Name, QuickRetries)
 	source, isDLQ := strings.CutSuffix(q.Name, ".dlq")
 	forwards := isDLQ && q.Ready > 0 && r.queues[source]["x-dead-letter-exchange"] != nil
-	return delivers || retries || forwards || q.Parked > 0 || q.Leased > u.held || q.Consumers-q.ConsumersCancelled != u.consumers
+	return delivers || retries || forwards || q.Parked > 0 || q.Leased > u.leased || q.Consumers-q.ConsumersCancelled != u.consumers
 }
 
 // use is what the open channels have of a queue.
 type use struct {
 	consumers int
-	held      uint64 // unacked messages
+	leased    uint64 // unacked messages
 	consumed  uint64 // those of the consumers; the others are from gets and cancelled consumers
 	full      bool   // a consumer has reached its prefetch
 }
@@ -80,18 +80,18 @@ func (r *run) useOf(queue string) (u use) {
 		if c.IsClosed() {
 			continue
 		}
-		held := map[string]int{}
+		leased := map[string]int{}
 		for _, m := range slices.Concat(c.unacked, c.uncommitted) {
 			if m.queue == queue {
-				u.held++
-				held[m.consumer]++
+				u.leased++
+				leased[m.consumer]++
 			}
 		}
 		for tag, from := range c.consumers {
 			if from == queue {
 				u.consumers++
-				u.consumed += uint64(held[tag])
-				u.full = u.full || (c.prefetches[tag] > 0 && held[tag] >= c.prefetches[tag])
+				u.consumed += uint64(leased[tag])
+				u.full = u.full || (c.prefetches[tag] > 0 && leased[tag] >= c.prefetches[tag])
 			}
 		}
 	}

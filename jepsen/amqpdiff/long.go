@@ -184,7 +184,7 @@ func (r *run) work(c *client, s Step) error {
 	if s.Label == "" {
 		return nil
 	}
-	for began := time.Now(); r.useOf(s.Queue).held == 0; time.Sleep(200 * time.Microsecond) {
+	for began := time.Now(); r.useOf(s.Queue).leased == 0; time.Sleep(200 * time.Microsecond) {
 		if time.Since(began) > r.Patience {
 			return errors.New("no delivery")
 		}
@@ -197,9 +197,9 @@ func (r *run) work(c *client, s Step) error {
 func (r *run) mustCrash(c *client, s Step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	held := slices.Concat(c.unacked, c.uncommitted)
-	return r.Inspect != nil && slices.ContainsFunc(held, func(a message) bool {
-		tied := slices.ContainsFunc(held, func(b message) bool { return b.at == a.at && b.consumer != a.consumer })
+	leased := slices.Concat(c.unacked, c.uncommitted)
+	return r.Inspect != nil && slices.ContainsFunc(leased, func(a message) bool {
+		tied := slices.ContainsFunc(leased, func(b message) bool { return b.at == a.at && b.consumer != a.consumer })
 		return a.consumer != "" && r.showsFailures(a.queue) && (tied || (s.OneSource && len(c.sources) > 1))
 	})
 }

@@ -166,9 +166,9 @@ func (c *client) roundTrip() {
 func (r *run) holdsMixed(c *client) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	held := slices.Concat(c.unacked, c.uncommitted)
-	return slices.ContainsFunc(held, func(a message) bool {
-		return slices.ContainsFunc(held, func(b message) bool { return a.queue == b.queue && a.consumer != b.consumer })
+	leased := slices.Concat(c.unacked, c.uncommitted)
+	return slices.ContainsFunc(leased, func(a message) bool {
+		return slices.ContainsFunc(leased, func(b message) bool { return a.queue == b.queue && a.consumer != b.consumer })
 	})
 }
 

@@ -111,7 +111,7 @@ func TestAMQPFindsEachBrokenPromise(t *testing.T) {
 		"never published":            {story().get(2, 1, ack), []string{KindUnexpected}},
 		"no binding":                 {story(1).get(2, 1, ack).get(4, 1, ack), []string{KindUnmatched}},
 		"dead without a reject":      {story(5).get(5, 5, ack).get(2, 5, reject), []string{KindDeadCause}},
-		"repeated while held":        {story(1).get(2, 1, "").fault("kill", "n2").again(2, 1), []string{KindRepeated}},
+		"repeated while leased":      {story(1).get(2, 1, "").fault("kill", "n2").again(2, 1), []string{KindRepeated}},
 		"repeated after its ack":     {story(1).get(2, 1, ack).again(2, 1), []string{KindRepeated}},
 		"given to two survivors":     {story(1).get(2, 1, ack).again(3, 1).sync(2).sync(3), []string{KindDuplicated}},
 		"stored ack lost":            {story(1).get(3, 1, ack).sync(3).fault("kill", "n3").lose(3, "").again(2, 1).sync(2), []string{KindDuplicated}},

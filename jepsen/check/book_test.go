@@ -165,7 +165,7 @@ func (b *book) live(i int) {
 		stale := d
 		d = b.deliver(7-consumer, k, id, 2)
 		b.settle(history.Ack, stale, history.Fail).Code = "lease_lost"
-	case 3: // held beyond the first lease
+	case 3: // kept beyond the first lease
 		b.tick(testLease / 2)
 		b.settle(history.Extend, d, history.OK)
 		b.tick(testLease * 3 / 4)

@@ -44,8 +44,8 @@ func (s *scheduleStory) act(ms int64, kind history.Kind, outcome history.Outcome
 
 func (s *scheduleStory) pause(ms int64) *scheduleStory { return s.act(ms, PauseSchedule, history.OK) }
 
-// held adds a message that is stored and delivered at one time, and acked at another.
-func (s *scheduleStory) held(ms, acked int64, t history.Tick) *scheduleStory {
+// leased adds a message that is stored and delivered at one time, and acked at another.
+func (s *scheduleStory) leased(ms, acked int64, t history.Tick) *scheduleStory {
 	t.Due *= storyMilli
 	o := history.Op{Kind: history.Deliver, Outcome: history.OK, ID: entryAt(ms), Token: uint64(ms), Attempt: 1, Tick: &t, Stored: ms * storyMilli}
 	s.add(ms, o)
@@ -62,11 +62,11 @@ func (s *scheduleStory) on(times ...int64) *scheduleStory {
 }
 
 func (s *scheduleStory) late(ms, due int64, missed uint64) *scheduleStory {
-	return s.held(ms, ms+5, history.Tick{Due: due, Missed: missed})
+	return s.leased(ms, ms+5, history.Tick{Due: due, Missed: missed})
 }
 
 func (s *scheduleStory) manual(ms int64) *scheduleStory {
-	return s.held(ms, ms+5, history.Tick{Due: ms, Manual: true})
+	return s.leased(ms, ms+5, history.Tick{Due: ms, Manual: true})
 }
 
 func (s *scheduleStory) outage(from, to int64) *scheduleStory {
@@ -93,7 +93,7 @@ func (s *scheduleStory) ahead(ms int64) *scheduleStory {
 
 func TestSchedulesFindsEachBrokenPromise(t *testing.T) {
 	plain := func() *scheduleStory { return resumedAt1s("jobs") }
-	full := func() *scheduleStory { return resumedAt1s("small").held(2005, 4500, history.Tick{Due: 2000}) }
+	full := func() *scheduleStory { return resumedAt1s("small").leased(2005, 4500, history.Tick{Due: 2000}) }
 	resumed := func() *scheduleStory { return plain().on(2000).pause(2500).act(6300, ResumeSchedule, history.OK) }
 	checker := Schedules{Every: time.Second, Pulses: "pulses", Small: "small"}
 	for name, c := range map[string]struct {

@@ -117,8 +117,8 @@ func (d *sqsDelivery) hiddenUntil() int64 {
 	return until
 }
 
-// heldUntil returns until when the message is certainly in flight.
-func (d *sqsDelivery) heldUntil() int64 {
+// leasedUntil returns until when the message is certainly in flight.
+func (d *sqsDelivery) leasedUntil() int64 {
 	if mayHaveEffect(d.deletion) {
 		return min(d.hiddenUntil(), d.deletion.Call)
 	}
@@ -396,7 +396,7 @@ func (x *sqsCheck) checkGroup(m *sqsMessage) {
 		last := earlier.live[len(earlier.live)-1]
 		for _, d := range m.live {
 			i := slices.IndexFunc(earlier.live, func(e *sqsDelivery) bool { return e.receive == d.receive })
-			if (i >= 0 && earlier.live[i].place > d.place) || (i < 0 && d.Call < last.heldUntil()) {
+			if (i >= 0 && earlier.live[i].place > d.place) || (i < 0 && d.Call < last.leasedUntil()) {
 				x.v.Add(KindOrder, d.Call, "%s, before the end of %s", d.Op, last.Op)
 			}
 		}

@@ -197,19 +197,19 @@ func (c *amqpConn) consume(ctx context.Context, handle amqpHandler) {
 	acks, syncs := time.NewTicker(amqpAckEvery), time.NewTicker(amqpSyncEvery)
 	defer acks.Stop()
 	defer syncs.Stop()
-	var held amqpAcks
+	var leased amqpAcks
 	for err == nil {
 		select {
 		case d, open := <-deliveries:
 			if err = amqp.ErrClosed; open {
-				err = c.receive(&d, handle, &held)
+				err = c.receive(&d, handle, &leased)
 			}
 		case <-acks.C:
-			err = c.ack(&held)
+			err = c.ack(&leased)
 		case <-syncs.C:
 			err = c.sync()
 		case <-ctx.Done():
-			c.end(errors.Join(c.ack(&held), c.sync()))
+			c.end(errors.Join(c.ack(&leased), c.sync()))
 			return
 		}
 	}
@@ -222,7 +222,7 @@ type amqpAcks struct {
 	tag  uint64
 }
 
-func (c *amqpConn) receive(d *amqp.Delivery, handle amqpHandler, held *amqpAcks) error {
+func (c *amqpConn) receive(d *amqp.Delivery, handle amqpHandler, leased *amqpAcks) error {
 	key, err := history.ParseKey(d.Body)
 	if err != nil || !bytes.Equal(d.Body, key.Body(len(d.Body))) || d.MessageId != key.String() {
 		c.w.fail(fmt.Errorf("message %q of %s: %w", d.MessageId, c.base.Queue, errWrong))
@@ -236,21 +236,21 @@ func (c *amqpConn) receive(d *amqp.Delivery, handle amqpHandler, held *amqpAcks)
 		c.w.Recorder.Event(c.op(kind, key))
 		return d.Nack(false, kind == history.Nack)
 	}
-	if held.keys, held.tag = append(held.keys, key), d.DeliveryTag; len(held.keys) < amqpPrefetch/2 {
+	if leased.keys, leased.tag = append(leased.keys, key), d.DeliveryTag; len(leased.keys) < amqpPrefetch/2 {
 		return nil
 	}
-	return c.ack(held)
+	return c.ack(leased)
 }
 
-func (c *amqpConn) ack(held *amqpAcks) error {
-	if len(held.keys) == 0 {
+func (c *amqpConn) ack(leased *amqpAcks) error {
+	if len(leased.keys) == 0 {
 		return nil
 	}
-	for _, key := range held.keys {
+	for _, key := range leased.keys {
 		c.w.Recorder.Event(c.op(history.Ack, key))
 	}
-	held.keys = held.keys[:0]
-	return c.ch.Ack(held.tag, true)
+	leased.keys = leased.keys[:0]
+	return c.ch.Ack(leased.tag, true)
 }
 
 // sync calls a method with an answer, which the node sends only when the earlier settles are stored.

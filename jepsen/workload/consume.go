@@ -176,7 +176,7 @@ func (d *Delivery) Reject(ctx context.Context) error {
 }
 
 // settle repeats the request as a new operation while it times out and the message
-// is still held. When it stops, the library repeats the request after the handler
+// is still leased. When it stops, the library repeats the request after the handler
 // has returned: an operation whose outcome no caller gets.
 func (d *Delivery) settle(kind history.Kind, ask func() error) error {
 	for {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	takers    = 4
-	takesHeld = 512 // most messages of a taker that are not settled
+	takers      = 4
+	takesLeased = 512 // most messages of a taker that are not settled
 
 	takeLong  = time.Hour // no run lasts so long, so a message whose take is lost never comes back
 	takeShort = time.Second
@@ -68,18 +68,18 @@ func (w *Takes) work(i int, r *rand.Rand) {
 		return // drained
 	}
 	var settling sync.WaitGroup
-	held := make(chan struct{}, takesHeld)
+	leased := make(chan struct{}, takesLeased)
 	for full := false; w.over.Err() == nil; i += 2 {
 		c, err := w.connect(w.over, w.name, i)
 		if err != nil {
 			break
 		}
 		full = w.takeWith(c, r, full, func(m client.Taken, o history.Op) {
-			held <- struct{}{}
+			leased <- struct{}{}
 			settling.Go(func() {
 				o.Client = settler.id
 				w.handle(&Delivery{Key: o.Key, Token: m.Token, c: settler, base: o}, m.Handle)
-				<-held
+				<-leased
 			})
 		})
 		w.check(c.close())
@@ -100,7 +100,7 @@ func (w *Takes) takeWith(c *Client, r *rand.Rand, full bool, got func(client.Tak
 			o.Lease = takeShort
 		}
 		if full { // so that a slow cluster is drained in time
-			o.Max = takesHeld / 2
+			o.Max = takesLeased / 2
 		}
 		taken, err := c.take(w.over, w.queue(), o)
 		full = len(taken) == o.Max

@@ -188,7 +188,7 @@ func TestTheEndOfATokenClosesItsConnectionsUnlessTheyHaveAnother(t *testing.T) {
 	require.NoError(t, declareQueue("other", nil)(amqptest.Channel(t, busy)))
 	ch, deliveries := consume(t, updated)
 	require.NoError(t, publishTo("", nil)(ch))
-	held := amqptest.Receive(t, deliveries)
+	leased := amqptest.Receive(t, deliveries)
 
 	amqptest.RequireError(t, wrong.UpdateSecret(n.AddUser(&access.User{Name: "root", Admin: true}), ""), amqp.NotAllowed, "New secret was refused")
 	require.NoError(t, updated.UpdateSecret(next.Reveal(), "rotation"))
@@ -197,7 +197,7 @@ func TestTheEndOfATokenClosesItsConnectionsUnlessTheyHaveAnother(t *testing.T) {
 	amqptest.RequireError(t, amqptest.Receive(t, idleClosed), amqp.ConnectionForced, "the login of user app has ended")
 	amqptest.RequireError(t, amqptest.Receive(t, busyClosed), amqp.ConnectionForced, "the login of user app has ended")
 
-	require.NoError(t, held.Ack(false))
+	require.NoError(t, leased.Ack(false))
 	require.NoError(t, publishTo("", amqp.Table{"n": "next"})(ch))
 	require.Equal(t, "next", amqptest.Receive(t, deliveries).Headers["n"], "nothing is delivered again")
 

@@ -259,16 +259,16 @@ func fifoOrder(c *caller) {
 		entries = append(entries, object{"Id": body, "MessageBody": body, "MessageGroupId": "a"})
 	}
 	sent := c.ok("SendMessageBatch", on(q, "Entries", entries)).Successful
-	held := c.receive(q, "MaxNumberOfMessages", 2)
-	require.Equal(c, []string{"a0", "a1"}, bodies(held))
-	assert.Subset(c, held[1].Attributes, attributes("MessageGroupId", "a", "SequenceNumber", sent[1].SequenceNumber))
+	leased := c.receive(q, "MaxNumberOfMessages", 2)
+	require.Equal(c, []string{"a0", "a1"}, bodies(leased))
+	assert.Subset(c, leased[1].Attributes, attributes("MessageGroupId", "a", "SequenceNumber", sent[1].SequenceNumber))
 	assert.Less(c, sent[0].SequenceNumber, sent[1].SequenceNumber)
 
 	c.send(q, "b0", "MessageGroupId", "b")
 	assert.Equal(c, []string{"b0"}, bodies(c.receive(q)))
-	c.delete(q, held[0])
-	c.delete(q, held[0])
-	c.hide(q, held[1], 0)
+	c.delete(q, leased[0])
+	c.delete(q, leased[0])
+	c.hide(q, leased[1], 0)
 	expired := c.one(q, "VisibilityTimeout", 0)
 	rest := c.receive(q, "WaitTimeSeconds", 20)
 	assert.Equal(c, []string{"a1", "a2", "a3"}, bodies(rest))

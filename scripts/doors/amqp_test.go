@@ -181,28 +181,28 @@ func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
 // A worker holds a task with a countdown unacked, and raises the prefetch of its running consumer by one.
 func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
 	t.Parallel()
-	const held, hours = 20, 3 * 3600 // each time five times the prefetch
+	const leased, hours = 20, 3 * 3600 // each time five times the prefetch
 	c := startAMQP(t)
 	hold := func(total int) {
-		require.NoError(t, c.send(t, 1, total-held, total, 1, hours).wait(t))
-		c.awaitQueue(t, "load", "the tasks are not held", func(q client.QueueInfo) bool { return q.Leased == uint64(total) && q.Ready == 0 })
+		require.NoError(t, c.send(t, 1, total-leased, total, 1, hours).wait(t))
+		c.awaitQueue(t, "load", "the tasks are not leased", func(q client.QueueInfo) bool { return q.Leased == uint64(total) && q.Ready == 0 })
 	}
 	lost := c.worker(t, "lost", c.addresses[0])
-	hold(held)
+	hold(leased)
 	c.requireAllGoOn(t, 100, lost)
 	survivor := c.worker(t, "survivor", c.addresses[1])
 	c.awaitConsumers(t, 2)
-	hold(2 * held)
+	hold(2 * leased)
 
 	require.NoError(t, c.leader.Kill())
 	lost.kill(t)
 	c.awaitConsumers(t, 1)
 	c.requireAllGoOn(t, 200, survivor)
 	c.awaitQueue(t, "load", "the survivor does not hold the tasks of the lost worker", func(q client.QueueInfo) bool {
-		return q.Consumers == 1 && q.Leased == 2*held && q.Ready == 0
+		return q.Consumers == 1 && q.Leased == 2*leased && q.Ready == 0
 	})
 	c.requireAllGoOn(t, 300, survivor)
-	c.awaitMessages(t, "load", 2*held)
+	c.awaitMessages(t, "load", 2*leased)
 }
 
 func TestAClientGetsItsExclusiveQueueBackAfterItsNodeIsKilled(t *testing.T) {

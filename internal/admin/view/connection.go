@@ -9,14 +9,14 @@ import (
 // Handled is the JSON of the messages that a client holds and has handled.
 type Handled struct {
 	Held      int     `json:"held"`
-	HeldSince string  `json:"held_since,omitempty"` // RFC 3339: delivery of the message that it has held longest
+	HeldSince string  `json:"held_since,omitempty"` // RFC 3339: delivery of its oldest leased message
 	Settled   int     `json:"settled"`
 	Failed    int     `json:"failed"`
 	Speed     float64 `json:"settled_per_second"`
 }
 
-func handledOf(held int, since time.Time, w client.Workload) Handled {
-	return Handled{Held: held, HeldSince: Time(since), Settled: w.Settled, Failed: w.Failed, Speed: w.Speed}
+func handledOf(leased int, since time.Time, w client.Workload) Handled {
+	return Handled{Held: leased, HeldSince: Time(since), Settled: w.Settled, Failed: w.Failed, Speed: w.Speed}
 }
 
 // Connection is the JSON of a connection.

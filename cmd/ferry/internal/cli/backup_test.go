@@ -117,14 +117,14 @@ func TestBackupOfALostCluster(t *testing.T) {
 	conn, err := client.Dial(t.Context(), url)
 	require.NoError(t, err)
 	defer conn.Close()
-	held := make(chan struct{}, 1)
+	leased := make(chan struct{}, 1)
 	_, err = conn.Consume(t.Context(), "orders", func(ctx context.Context, _ *client.Delivery) error {
-		held <- struct{}{}
+		leased <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
 	}, client.WithPrefetch(1))
 	require.NoError(t, err)
-	<-held
+	<-leased
 
 	queues := []string{"orders", "orders.dlq", "audit"}
 	before := map[string][]map[string]any{}

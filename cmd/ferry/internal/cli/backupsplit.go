@@ -33,7 +33,7 @@ func (a *app) backupSplit() *cobra.Command {
 	f := c.Flags()
 	shards := f.StringArray("shard", nil, "a shard and its names: SHARD or SHARD=PATTERN,...; may be repeated")
 	users := f.StringArray("user", nil, "let the old clients of a user work in a shard: USER=SHARD; may be repeated")
-	force := f.Bool("force", false, "also move queues whose messages consumers held")
+	force := f.Bool("force", false, "also move queues whose messages were leased")
 	output := f.StringP("output", "o", outputTable, "table or json")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o, err := splitOptions(*shards, *users, *force)

@@ -23,9 +23,9 @@ func (a *app) connectionList() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List the clients of all nodes",
-		Long: "List the clients of all nodes. Those that have held a message longest come first.\n" +
+		Long: "List the clients of all nodes. Those with the oldest lease come first.\n" +
 			"NAME is set by the program (client.WithName in Go). HELD counts messages that its\n" +
-			"consumers got and have not settled, and OLDEST is how long it has held the first of\n" +
+			"consumers got and have not settled, and OLDEST is how long it has had the first of\n" +
 			"them. Speeds are messages a second in the last 10 to 20 s.",
 	}
 	stale := staleFlag(c)
@@ -83,7 +83,7 @@ func (a *app) connectionClose() *cobra.Command {
 	return a.remote(c)
 }
 
-// longestFirst orders the times since when clients have held a message. Clients without one
+// longestFirst orders the times since when clients have had a message. Clients without one
 // come last.
 func longestFirst(a, b time.Time) int {
 	if a.IsZero() || b.IsZero() {

@@ -23,12 +23,12 @@ func firstWords(out string) (words []string) {
 func TestConnectionAndConsumerLists(t *testing.T) {
 	n := newFakeNode(t)
 	faults := []transport.NodeFault{{Node: "n3", Code: api.CodeUnsupported, Text: "node n3 runs an older build"}}
-	held := time.Now().Add(-time.Hour).UnixMilli()
+	leased := time.Now().Add(-time.Hour).UnixMilli()
 	n.replies[transport.QueryConnections] = transport.ConnectionList{Faults: faults, Connections: []transport.ConnectionInfo{
-		{Node: "n1", Number: 7, Name: "idle", Channels: 1900}, {Node: "n1", Number: 8, Name: "busy", Held: 1, HeldSinceMs: held + 60_000},
-		{Node: "n2", Number: 9, Name: "sleeper\x1b[2J", Held: 3, HeldSinceMs: held, Work: transport.Workload{Settled: 2, PerKilosecond: 1500}}}}
+		{Node: "n1", Number: 7, Name: "idle", Channels: 1900}, {Node: "n1", Number: 8, Name: "busy", Held: 1, HeldSinceMs: leased + 60_000},
+		{Node: "n2", Number: 9, Name: "sleeper\x1b[2J", Held: 3, HeldSinceMs: leased, Work: transport.Workload{Settled: 2, PerKilosecond: 1500}}}}
 	r := n.run(ExitOK, "", "connection", "list")
-	require.Equal(t, []string{"n2/9", "n1/8", "n1/7"}, firstWords(r.out), "the one that has held a message longest is first")
+	require.Equal(t, []string{"n2/9", "n1/8", "n1/7"}, firstWords(r.out), "the one with the oldest lease is first")
 	require.Contains(t, r.out, "1h0m0s")
 	require.Contains(t, r.out, "1.5")
 	require.Regexp(t, `(?m)^n1/7 .* 1900$`, r.out)
@@ -37,7 +37,7 @@ func TestConnectionAndConsumerLists(t *testing.T) {
 
 	n.replies[transport.QueryConsumers] = transport.ConsumerList{Consumers: []transport.ConsumerInfo{
 		{ID: 1, Queue: "orders", Node: "n1", Connection: 7, Name: "idle"},
-		{ID: 2, Queue: "mails", Held: 2, HeldSinceMs: held, Work: transport.Workload{Failed: 4},
+		{ID: 2, Queue: "mails", Held: 2, HeldSinceMs: leased, Work: transport.Workload{Failed: 4},
 			Breaker: api.BreakerInfo{State: api.BreakerIsOpen, UntilMs: time.Now().Add(time.Hour).UnixMilli()}}}}
 	require.Regexp(t, `(?m)^mails .* open, next probe in (1h|59m\d*s?)$`, n.run(ExitOK, "", "consumer", "list").out)
 	require.Equal(t, []string{"mails", "orders"}, firstWords(n.run(ExitOK, "", "consumer", "list").out))

@@ -20,9 +20,9 @@ func (a *app) consumerList() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list [QUEUE]",
 		Short: "List the consumers of a queue, or of all queues",
-		Long: "List the consumers of a queue, or of all queues. Those that have held a message longest\n" +
+		Long: "List the consumers of a queue, or of all queues. Those with the oldest lease\n" +
 			"come first. NAME is set by the program (client.WithName in Go). HELD counts messages that\n" +
-			"it got and has not settled, and OLDEST is how long it has held the first of them. A\n" +
+			"it got and has not settled, and OLDEST is how long it has had the first of them. A\n" +
 			"consumer without a node has lost its connection, and may come back.\n\n" +
 			"SETTLED counts the messages that it has handled since it connected, and FAILED those that\n" +
 			"failed or were rejected. The consumers of one session on one queue share these numbers.\n\n" +

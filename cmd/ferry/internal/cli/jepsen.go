@@ -59,7 +59,7 @@ func (a *app) jepsenRun() *cobra.Command {
 	f.BoolVar(&o.Secure, "secure", false, "run the nodes with TLS, and the workloads as a user with a token")
 	f.DurationVar(&o.Budget, "budget", 0, "start no run that would end after this time; a missing run is a failure (default: no limit)")
 	f.StringVar(&o.Binary, "ferry", "", "program to test (default: this one)")
-	f.StringVar(&o.Old, "old-ferry", "", "program with which the run \"upgrade\" begins (default: this one, held at the previous machine version)")
+	f.StringVar(&o.Old, "old-ferry", "", "program with which the run \"upgrade\" begins (default: this one, kept at the previous machine version)")
 	f.StringVar(&o.Dir, "dir", "", "directory of the report (default: jepsen-SEED)")
 	_ = c.RegisterFlagCompletionFunc("nemesis", cobra.FixedCompletions(jepsen.NemesisNames(), cobra.ShellCompDirectiveNoFileComp))
 	_ = c.RegisterFlagCompletionFunc("set", cobra.FixedCompletions(jepsen.SetNames(), cobra.ShellCompDirectiveNoFileComp))

@@ -94,14 +94,14 @@ func TestRecoverLostMajority(t *testing.T) {
 	a.ok(t, "publish", "q", "leased", "--group", "g2")
 	conn, err := client.Dial(t.Context(), a.URL())
 	require.NoError(t, err)
-	held := make(chan uint64, 1)
+	leased := make(chan uint64, 1)
 	_, err = conn.Consume(t.Context(), "q", func(ctx context.Context, d *client.Delivery) error {
-		held <- d.Token
+		leased <- d.Token
 		<-ctx.Done()
 		return ctx.Err()
 	}, client.WithPrefetch(1))
 	require.NoError(t, err)
-	token := <-held
+	token := <-leased
 	a.ok(t, "publish", "q", "waits", "--delay", "1h", "--ttl", "2h")
 	a.ok(t, "publish", "q", "once", "--dedup-id", "d")
 	a.ok(t, "publish", "q", "grouped", "--group", "g2", "--priority", "7")

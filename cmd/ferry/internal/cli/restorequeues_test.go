@@ -156,7 +156,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
 	defer conn.Close()
-	progress, held := "", 0 // its name, and the messages that consumers hold
+	progress, leased := "", 0 // its name, and the messages that consumers hold
 	ready := func() (n int) {
 		for q, err := range conn.Queues(t.Context(), "") {
 			require.NoError(t, err)
@@ -164,7 +164,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 			case !strings.HasPrefix(q.Name, "restore."):
 				n += int(q.Ready)
 			case !strings.HasSuffix(q.Name, ".dlq"):
-				progress, held = q.Name, int(q.Leased)
+				progress, leased = q.Name, int(q.Leased)
 			}
 		}
 		return n
@@ -179,7 +179,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 	require.Less(t, ready(), messages, "the test is too slow to interrupt a restore")
 
 	other := startProgram(t, "consume", progress, "--ack=false", "--follow", "--url", o.url)
-	require.Eventually(t, func() bool { ready(); return held == 1 }, time.Minute, 20*time.Millisecond)
+	require.Eventually(t, func() bool { ready(); return leased == 1 }, time.Minute, 20*time.Millisecond)
 	refusedUntilTimeout(t, o.url, "another command restores these queues", "", "backup", "restore", file, "--queues", "*", "--timeout", "1s")
 	endAll(t, []*program{other}, syscall.SIGTERM)
 

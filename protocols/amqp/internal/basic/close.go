@@ -26,8 +26,8 @@ func (c *Channel) Close(ctx context.Context, ending Ending) {
 	c.consumers.cancelAll(ctx)
 
 	c.settler.settleNow(c.deliverer.removeUnwritten(), giveBack)
-	held := append(c.settler.withdraw(), c.deliverer.removeAll()...)
-	overdue, held := c.deliverer.splitOverdue(held)
+	leased := append(c.settler.withdraw(), c.deliverer.removeAll()...)
+	overdue, leased := c.deliverer.splitOverdue(leased)
 	c.settler.settleNow(overdue, timedOut)
 	if len(overdue) > 0 {
 		ending = ClosedByBroker
@@ -35,13 +35,13 @@ func (c *Channel) Close(ctx context.Context, ending Ending) {
 	switch {
 	case ending == ConnectionLost:
 		var oldest []unacked
-		oldest, held = splitOldest(held)
+		oldest, leased = splitOldest(leased)
 		c.settler.settleNow(oldest, crash)
 	case ending == ClosedByClient:
-		c.abandonFirstJobs(held)
-		held = nil
+		c.abandonFirstJobs(leased)
+		leased = nil
 	}
-	c.settler.settleNow(held, giveBack)
+	c.settler.settleNow(leased, giveBack)
 	c.settler.close(ctx)
 }
 
@@ -51,11 +51,11 @@ func (c *Channel) Close(ctx context.Context, ending Ending) {
 // Many libraries close in order when a handler raises an exception, and a poison message becomes the first job of
 // the restarted consumer. A get with a close is how programs peek. Celery catches the exceptions of its tasks, so its
 // close is a deploy.
-func (c *Channel) abandonFirstJobs(held []unacked) {
-	slices.SortFunc(held, func(a, b unacked) int { return cmp.Compare(a.tag, b.tag) })
+func (c *Channel) abandonFirstJobs(leased []unacked) {
+	slices.SortFunc(leased, func(a, b unacked) int { return cmp.Compare(a.tag, b.tag) })
 	seen := map[*consumer]bool{}
-	for i := range held {
-		from, how := held[i].consumer, left
+	for i := range leased {
+		from, how := leased[i].consumer, left
 		switch {
 		case from == nil || from.beganWithTask || from.finishedJob || seen[from]:
 			how = giveBack
@@ -63,7 +63,7 @@ func (c *Channel) abandonFirstJobs(held []unacked) {
 			how = abandoned
 		}
 		seen[from] = true
-		c.settler.settle(&held[i], how, false)
+		c.settler.settle(&leased[i], how, false)
 	}
 }
 

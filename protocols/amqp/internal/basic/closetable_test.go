@@ -76,7 +76,7 @@ var closePrograms = map[string]struct {
 	"one-job-of-first-queue": {jobs: "abc", second: true, life: (*worker).start},
 	"pika-stops": {jobs: "abcdef", life: func(w *worker) {
 		w.workOnce()
-		for _, d := range w.held {
+		for _, d := range w.leased {
 			w.must(d.Reject(true))
 		}
 		w.must(w.Cancel("c", false))
@@ -84,7 +84,7 @@ var closePrograms = map[string]struct {
 	"aio-pika-stops": {jobs: "abcdef", life: func(w *worker) {
 		w.workOnce()
 		w.must(w.Cancel("c", false))
-		for _, d := range w.held {
+		for _, d := range w.leased {
 			w.must(d.Nack(false, true))
 		}
 	}},
@@ -92,7 +92,7 @@ var closePrograms = map[string]struct {
 	"batch-after-cancel": {jobs: "aXYbc", life: func(w *worker) {
 		w.start()
 		w.must(w.Cancel("c", false))
-		for _, d := range w.held {
+		for _, d := range w.leased {
 			if isPoison(string(d.Body)) {
 				w.must(d.Nack(false, true))
 			} else {
@@ -181,20 +181,20 @@ func isPoison(jobs string) bool { return jobs != strings.ToLower(jobs) }
 type worker struct {
 	*program
 	deliveries <-chan amqp.Delivery
-	held       []amqp.Delivery
+	leased     []amqp.Delivery
 	done       string
 }
 
 func (w *worker) start() {
 	w.must(w.Qos(10, 0, false))
-	w.deliveries, w.held = w.consume(w.queue, "c", false), nil
+	w.deliveries, w.leased = w.consume(w.queue, "c", false), nil
 	w.receiveLeased()
 }
 
 func (w *worker) receiveLeased() {
 	w.ready()
-	for range int(w.info().Leased) - len(w.held) {
-		w.held = append(w.held, amqptest.Receive(w.t, w.deliveries))
+	for range int(w.info().Leased) - len(w.leased) {
+		w.leased = append(w.leased, amqptest.Receive(w.t, w.deliveries))
 	}
 }
 
@@ -205,11 +205,11 @@ func (w *worker) finish(d amqp.Delivery) {
 
 // step does the next job, and reports whether there was a healthy one.
 func (w *worker) step() bool {
-	if len(w.held) == 0 || isPoison(string(w.held[0].Body)) {
+	if len(w.leased) == 0 || isPoison(string(w.leased[0].Body)) {
 		return false
 	}
-	w.finish(w.held[0])
-	w.held = w.held[1:]
+	w.finish(w.leased[0])
+	w.leased = w.leased[1:]
 	w.receiveLeased()
 	return true
 }

@@ -116,8 +116,8 @@ type credit struct {
 	wanted    allowance
 	granted   allowance     // the allowance in the cluster
 	reserved  int           // messages from the pool, at least those of wanted and granted
-	held      int           // messages that were received, and whose settles are not answered
-	peak      int           // of held, since the last review
+	leased    int           // messages that were received, and whose settles are not answered
+	peak      int           // of leased, since the last review
 	settledAt time.Time     // when the last settle was answered
 	fullSince time.Time     // when it used up fullSpeedCredit or more; valid while toMove is above 0
 	toMove    int           // settles that will show that its messages move
@@ -214,8 +214,8 @@ func (c *credit) next() allowance {
 func (c *credit) received(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held += n
-	c.peak = max(c.peak, c.held)
+	c.leased += n
+	c.peak = max(c.peak, c.leased)
 	c.plan()
 }
 
@@ -223,13 +223,13 @@ func (c *credit) received(n int) {
 func (c *credit) isHalfUsed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return 2*c.held >= c.granted.messages
+	return 2*c.leased >= c.granted.messages
 }
 
 func (c *credit) settled() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held--
+	c.leased--
 	c.settledAt = time.Now()
 	c.toMove = max(0, c.toMove-1)
 	if c.ended {
@@ -286,7 +286,7 @@ func (c *credit) plan() {
 	switch have := c.wanted.messages; {
 	case c.limit > 0 && have >= c.limit:
 		c.wanted.messages = c.limit
-	case c.held >= have:
+	case c.leased >= have:
 		goal, share, quarters := c.nextStep()
 		// Messages that move take up to twice unackedBytes, which could raise the alarm of a nearly full node.
 		if c.limit == 0 && goal > fullSpeedCredit {
@@ -299,7 +299,7 @@ func (c *credit) plan() {
 		}
 		c.grow(c.pool.take(goal-c.reserved, share), quarters)
 		c.wanted.messages = min(goal, c.reserved)
-		starved = c.held >= c.wanted.messages && c.wanted.messages < goal
+		starved = c.leased >= c.wanted.messages && c.wanted.messages < goal
 	}
 	c.planBytes()
 	c.change()
@@ -350,7 +350,7 @@ func (c *credit) reconsider() {
 	if have := c.wanted.messages; have > c.kept() && c.peak < have/4 {
 		c.wanted.messages = max(have/2, c.kept())
 	}
-	c.review, c.refused, c.peak = nil, false, c.held
+	c.review, c.refused, c.peak = nil, false, c.leased
 	c.plan()
 }
 
@@ -389,7 +389,7 @@ func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
 // giveBack returns the credit that the consumer no longer needs to the pool. The mutex is held.
 func (c *credit) giveBack() {
 	needed := max(c.wanted.messages, c.granted.messages)
-	if c.ended && c.held == 0 {
+	if c.ended && c.leased == 0 {
 		needed = 0
 	}
 	if c.reserved > needed {

@@ -51,13 +51,13 @@ func (l *creditLog) now() allowance {
 }
 
 // fill delivers messages until the credit no longer grows, and returns their number.
-func (l *creditLog) fill() (held int) {
-	for held < l.now().messages {
-		n := l.now().messages - held
+func (l *creditLog) fill() (leased int) {
+	for leased < l.now().messages {
+		n := l.now().messages - leased
 		l.received(n)
-		held += n
+		leased += n
 	}
-	return held
+	return leased
 }
 
 func (l *creditLog) settle(n int) {
@@ -204,12 +204,12 @@ func TestAConsumerOnAFullNodeHasPaidForItsCredit(t *testing.T) {
 func TestConsumersThatDoNotAckLeaveRoomForNewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const consumers = 50
-		pool, held := &budget.New(budget.Options{Memory: 128 << 20}).Connections, 0
+		pool, leased := &budget.New(budget.Options{Memory: 128 << 20}).Connections, 0
 		fill := func(limit int) int { return startWithMemory(t, &creditPool{}, pool.Open(nil), limit).fill() }
 		for range consumers {
-			held += fill(0)
+			leased += fill(0)
 		}
-		require.EqualValues(t, (held-consumers*leastCredit)*unackedBytes, pool.Used())
+		require.EqualValues(t, (leased-consumers*leastCredit)*unackedBytes, pool.Used())
 		require.LessOrEqual(t, pool.Used()-consumers*plainCredit*unackedBytes, pool.Limit()/2)
 		require.Equal(t, 500, fill(500), "a prefetch still holds")
 

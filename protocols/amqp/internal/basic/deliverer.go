@@ -80,7 +80,7 @@ func (d *deliverer) end(c *consumer) {
 	defer d.mu.Unlock()
 	c.state = ended
 	d.turns = slices.DeleteFunc(d.turns, func(other *consumer) bool { return other == c })
-	d.settler.returnUnstarted(c, d.removeHeld(c))
+	d.settler.returnUnstarted(c, d.removeHeldBack(c))
 }
 
 // stop holds all further messages back.
@@ -125,7 +125,7 @@ func (d *deliverer) offer(c *consumer) {
 	}
 }
 
-// sendInTurn sends held messages up to the prefetch. Consumers that compete for it get one message each
+// sendInTurn sends held-back messages up to the prefetch. Consumers that compete for it get one message each
 // in turn. The mutex is held.
 func (d *deliverer) sendInTurn() {
 	for len(d.turns) > 0 && !d.stopped && (d.prefetch == 0 || d.counted < d.prefetch) {
@@ -145,7 +145,7 @@ func (d *deliverer) sendInTurn() {
 	d.handBack.plan(d)
 }
 
-// sendOrWait sends the first n held messages of a consumer, as far as the socket has room. It reports
+// sendOrWait sends the first n held-back messages of a consumer, as far as the socket has room. It reports
 // whether the consumer waits for more room, and is offered again then. The mutex is held.
 func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
 	fitting := 0
@@ -170,7 +170,7 @@ func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
 	return waits
 }
 
-// send sends the first n held messages of a consumer. The mutex is held.
+// send sends the first n held-back messages of a consumer. The mutex is held.
 func (d *deliverer) send(c *consumer, n int) {
 	sent, bytes := 0, 0
 	for sent < n && !d.stopped {
@@ -187,7 +187,7 @@ func (d *deliverer) send(c *consumer, n int) {
 			sent++
 		}
 	}
-	d.countHeld((*budget.Account).Give, c.heldBack[:sent])
+	d.countHeldBack((*budget.Account).Give, c.heldBack[:sent])
 	c.heldBack = dropFront(c.heldBack, sent)
 }
 

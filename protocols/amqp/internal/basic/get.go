@@ -90,7 +90,7 @@ type takenLeases struct {
 	check      func(error) // gets the result of each settle
 
 	mu      sync.Mutex
-	held    map[client.Handle]string // the queue of each lease
+	leased  map[client.Handle]string // the queue of each lease
 	timer   *time.Timer              // of the next extension; nil if none is planned
 	queued  []client.Settlement
 	ending  []*job // of the queued settlements
@@ -102,7 +102,7 @@ type takenLeases struct {
 func (l *takenLeases) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.held)
+	return len(l.leased)
 }
 
 // isSettling reports whether a settle for a queue may be unanswered.
@@ -116,10 +116,10 @@ func (l *takenLeases) isSettling(queue string) bool {
 func (l *takenLeases) hold(h client.Handle, queue string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.held == nil {
-		l.held = map[client.Handle]string{}
+	if l.leased == nil {
+		l.leased = map[client.Handle]string{}
 	}
-	l.held[h] = queue
+	l.leased[h] = queue
 	if l.timer == nil {
 		l.timer = time.AfterFunc(extendEvery, l.extend)
 	}
@@ -129,18 +129,18 @@ func (l *takenLeases) hold(h client.Handle, queue string) {
 func (l *takenLeases) forget(h client.Handle) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.held, h)
+	delete(l.leased, h)
 }
 
 func (l *takenLeases) extend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.held) == 0 {
+	if len(l.leased) == 0 {
 		l.timer = nil
 		return
 	}
 	if len(l.queued) < maxGets { // otherwise extensions would pile up while the cluster does not answer
-		for h := range l.held {
+		for h := range l.leased {
 			l.queue(h.Extend(getLease))
 		}
 	}
@@ -150,8 +150,8 @@ func (l *takenLeases) extend() {
 func (l *takenLeases) settle(u *unacked, how action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.queuedFor = append(l.queuedFor, l.held[u.handle])
-	delete(l.held, u.handle)
+	l.queuedFor = append(l.queuedFor, l.leased[u.handle])
+	delete(l.leased, u.handle)
 	if u.job != nil {
 		l.ending = append(l.ending, u.job)
 	}
@@ -201,7 +201,7 @@ func (l *takenLeases) next() (list []client.Settlement, jobs []*job) {
 func (l *takenLeases) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	clear(l.held)
+	clear(l.leased)
 	if l.timer != nil {
 		l.timer.Stop()
 	}

@@ -17,7 +17,7 @@ const handBackAfter = time.Second
 // handBack returns the messages that a deliverer holds back for too long. The deliverer's mutex guards it.
 type handBack struct {
 	planned bool
-	oldest  map[*consumer]*client.Delivery // the first held message of each consumer, when the check was planned
+	oldest  map[*consumer]*client.Delivery // the first held-back message of each consumer, when the check was planned
 }
 
 // plan plans a check if messages are held back. The mutex is held.
@@ -61,7 +61,7 @@ func (h *handBack) check(d *deliverer) {
 	defer d.mu.Unlock()
 	for _, c := range stalled {
 		if h.hasStalled(c) {
-			d.settler.returnUnstarted(c, d.removeHeld(c))
+			d.settler.returnUnstarted(c, d.removeHeldBack(c))
 		}
 	}
 	h.planned, h.oldest = false, nil

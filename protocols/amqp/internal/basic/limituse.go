@@ -61,6 +61,6 @@ func (c *credit) reportLimits(report limit.Report, queue string) {
 	}
 	// A usual prefetch is meant to be used up. A high one may be Celery's, which grows with each countdown.
 	if most := c.reserved + more; c.limit == 0 || c.limit > min(most, idleCredit) {
-		report(kind, c.held, most, queue)
+		report(kind, c.leased, most, queue)
 	}
 }

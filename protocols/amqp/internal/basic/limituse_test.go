@@ -27,9 +27,9 @@ func TestAConsumerReportsTheLimitThatStopsIt(t *testing.T) {
 			kind     limit.Kind
 		}{{budget.Unlimited(), 0, limit.Unacked}, {budget.Unlimited(), 65535, limit.Unacked}, {small, 0, limit.UnackedMemory}} {
 			l := startWithMemory(t, &creditPool{}, c.memory, c.prefetch)
-			held := int64(l.fill())
-			require.Equal(t, limit.Use{Used: held, Max: held, Of: "q"}, l.uses()[c.kind])
-			l.settle(int(held) / 2)
+			leased := int64(l.fill())
+			require.Equal(t, limit.Use{Used: leased, Max: leased, Of: "q"}, l.uses()[c.kind])
+			l.settle(int(leased) / 2)
 			require.False(t, l.uses()[c.kind].High())
 		}
 	})
@@ -63,9 +63,9 @@ func TestAConsumerReportsItsUnackedBytes(t *testing.T) {
 func TestTheChannelWithTheMostUnackedGetsIsReported(t *testing.T) {
 	var s Shared
 	for _, gets := range []int{1, maxGets, 2} {
-		leases := &takenLeases{held: map[client.Handle]string{}}
+		leases := &takenLeases{leased: map[client.Handle]string{}}
 		for i := range gets {
-			leases.held[client.Handle(strconv.Itoa(i))] = "q"
+			leases.leased[client.Handle(strconv.Itoa(i))] = "q"
 		}
 		s.open.add(&Channel{getter: &getter{leases: leases}, consumers: &consumers{}})
 	}

@@ -20,7 +20,7 @@ const (
 	requeue           // it returns, with a failure
 	requeueOne        // the same, by basic.reject, unless its consumer is stopping: see rejects.go
 	crash             // it returns with a failure, because its consumer was lost
-	timedOut          // the same, because its consumer has held it for too long
+	timedOut          // the same, because its consumer has had it for too long
 	abandoned         // its channel has closed during its first job; the queue decides whether that is a failure
 	left              // the same for the first job of a further consumer; that is never a failure
 	giveBack          // it returns without a failure

@@ -30,24 +30,24 @@ const (
 func (d *deliverer) holdBack(c *consumer, list []*client.Delivery) {
 	c.heldBack = append(c.heldBack, list...)
 	if c.bodies == bodiesKept {
-		d.countHeld((*budget.Account).Force, list)
+		d.countHeldBack((*budget.Account).Force, list)
 	} else {
 		dropBodies(list)
 	}
 }
 
-// removeHeld removes and returns all messages that are held back. The mutex is held.
-func (d *deliverer) removeHeld(c *consumer) (list []*client.Delivery) {
+// removeHeldBack removes and returns all messages that are held back. The mutex is held.
+func (d *deliverer) removeHeldBack(c *consumer) (list []*client.Delivery) {
 	if c.bodies == bodiesKept {
-		d.countHeld((*budget.Account).Give, c.heldBack)
+		d.countHeldBack((*budget.Account).Give, c.heldBack)
 		dropBodies(c.heldBack)
 	}
 	list, c.heldBack, c.bodies = c.heldBack, nil, bodiesKept
 	return list
 }
 
-// countHeld changes the accounts of held messages by the sizes of a list.
-func (d *deliverer) countHeld(change func(*budget.Account, int), list []*client.Delivery) {
+// countHeldBack changes the accounts of held-back messages by the sizes of a list.
+func (d *deliverer) countHeldBack(change func(*budget.Account, int), list []*client.Delivery) {
 	small, large := bytesOf(list)
 	if small > 0 {
 		change(d.link.HeldBack.Small, small)
@@ -68,7 +68,7 @@ func bytesOf(list []*client.Delivery) (small, large int) {
 	return small, large
 }
 
-// isScarce reports whether other clients need the memory of held messages.
+// isScarce reports whether other clients need the memory of held-back messages.
 func (d *deliverer) isScarce(list []*client.Delivery) bool {
 	b := d.link.Budget
 	_, large := bytesOf(list)
@@ -92,7 +92,7 @@ func (d *deliverer) planShedding(c *consumer) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if len(c.heldBack) > 0 && c.heldBack[0].Token <= newest && d.isScarce(c.heldBack) {
-			list := d.removeHeld(c)
+			list := d.removeHeldBack(c)
 			c.heldBack, c.bodies = list, bodiesShed
 		}
 		c.shedPlanned = false
@@ -114,7 +114,7 @@ func (d *deliverer) redeliver(c *consumer) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, m := range d.removeHeld(c) {
+	for _, m := range d.removeHeldBack(c) {
 		answers.Add(1)
 		d.settler.automatic.add(1)
 		unstarted.settleDelivery(m, done)

@@ -23,7 +23,7 @@ type ackTimeout struct {
 	readAt time.Time
 }
 
-func (t *ackTimeout) isExceeded(held time.Duration) bool { return t.limit > 0 && held >= t.limit }
+func (t *ackTimeout) isExceeded(age time.Duration) bool { return t.limit > 0 && age >= t.limit }
 
 // planTimeouts plans a check, unless one is planned or runs. The mutex is held.
 func (d *deliverer) planTimeouts() {
@@ -88,16 +88,16 @@ func (d *deliverer) oldestUnacked() (oldest []unacked) {
 
 // isOverdue reports whether a message has exceeded its timeout. It may wait for a query.
 func (d *deliverer) isOverdue(u *unacked) bool {
-	held := time.Since(d.opened) - u.sentAfter
-	if held < timeoutCheckEvery || d.link.Blocked() { // the ack may wait behind a publish
+	age := time.Since(d.opened) - u.sentAfter
+	if age < timeoutCheckEvery || d.link.Blocked() { // the ack may wait behind a publish
 		return false
 	}
 	t := &u.from.timeout
-	if t.isExceeded(held) || time.Since(t.readAt) >= timeoutReadEvery { // a removed timeout closes no channel
+	if t.isExceeded(age) || time.Since(t.readAt) >= timeoutReadEvery { // a removed timeout closes no channel
 		t.limit = d.queues.ConsumerTimeout(d.link.Context, u.from.native, t.own)
 		t.readAt = time.Now()
 	}
-	return t.isExceeded(held)
+	return t.isExceeded(age)
 }
 
 // markOverdue makes the close of the channel count a failure for a message. It reports false if the message was

@@ -103,13 +103,13 @@ func TestAHungJobComesBack(t *testing.T) {
 			p.send("ab")
 			p.must(p.Qos(1, 0, false))
 			untimed := p.consumeWithTimeout(0)
-			held := p.expect(untimed, "a")
+			leased := p.expect(untimed, "a")
 			for range 2 {
 				worker := p.other()
 				worker.expect(worker.consumeWithTimeout(500), "b")
 				worker.expectTimeout()
 			}
-			p.must(held.Ack(false))
+			p.must(leased.Ack(false))
 			p.expect(untimed, "b")
 		},
 		"a policy reaches a consumer that runs": func(t *testing.T, p *program) {
@@ -157,8 +157,8 @@ func TestNoConsumerTimesOutDuringAnUpgrade(t *testing.T) {
 	p := connect(t, amqptest.Start(t, "--machine-version", "5"), "q", amqp.Config{})
 	p.declare(p.queue, amqp.Table{timeoutArgument: 1})
 	p.send("a")
-	held := p.expect(p.consumeWithTimeout(1), "a")
+	leased := p.expect(p.consumeWithTimeout(1), "a")
 	time.Sleep(2 * time.Second)
-	p.must(held.Ack(false))
+	p.must(leased.Ack(false))
 	require.Zero(t, p.ready())
 }

@@ -21,13 +21,13 @@ func celeryTask(eta string) client.Message {
 	return client.Message{Envelope: &client.Envelope{Keys: []string{"q"}, Properties: p.AppendTo(nil)}}
 }
 
-func TestTaskCountsAsHeldFromItsETA(t *testing.T) {
+func TestTaskCountsAsLeasedFromItsETA(t *testing.T) {
 	// The clock of the test begins at midnight, UTC. The first task is delivered then, the others 10 s
 	// after each other, and the test looks at 00:02.
 	const tomorrow = "2000-01-02T00:00:00.250000+00:00"
 	for name, c := range map[string]struct {
-		etas []string
-		held time.Duration
+		etas   []string
+		leased time.Duration
 	}{
 		"no ETA":                        {[]string{""}, 2 * time.Minute},
 		"not due":                       {[]string{tomorrow, tomorrow}, 0},
@@ -51,7 +51,7 @@ func TestTaskCountsAsHeldFromItsETA(t *testing.T) {
 				}
 				time.Sleep(time.Until(start.Add(2 * time.Minute)))
 
-				require.InDelta(t, c.held.Seconds(), gathered(t, s.a.QueueMetrics())["ferry_queue_oldest_lease_age_seconds q"], 2)
+				require.InDelta(t, c.leased.Seconds(), gathered(t, s.a.QueueMetrics())["ferry_queue_oldest_lease_age_seconds q"], 2)
 				var since []time.Time
 				for i, err := range s.near.Consumers(ctx, "q") {
 					require.NoError(t, err)
@@ -66,10 +66,10 @@ func TestTaskCountsAsHeldFromItsETA(t *testing.T) {
 				}
 				require.Len(t, since, 2)
 				for _, at := range since {
-					if c.held == 0 {
+					if c.leased == 0 {
 						require.Zero(t, at)
 					} else {
-						require.WithinDuration(t, time.Now().Add(-c.held), at, 2*time.Second)
+						require.WithinDuration(t, time.Now().Add(-c.leased), at, 2*time.Second)
 					}
 				}
 			})
