@@ -1,4 +1,4 @@
-# FerryMQ. `make` lists the targets.
+# FerryMQ. `make` lists the everyday targets, and `make help-all` the others.
 
 CLI       := cmd/ferry/internal/cli
 VERSION   ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' $(CLI)/version.go)
@@ -37,7 +37,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-overload-random test-overload-kept test-oslo test-frameworks test-rabbitmq test-console test-doors test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog bench-letters timers demo shop orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
+.PHONY: help help-all run build static release lint test test-race test-race-long test-e2e test-tools test-all test-long test-overload test-overload-random test-overload-kept test-oslo test-frameworks test-rabbitmq test-console test-clients test-access test-release test-api test-rolling test-programs test-upgrade prove jepsen jepsen-features jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm bench-failover bench-failover-secure false-election bench bench-peers bench-scale bench-backlog bench-dead-letters bench-timers demo shop orders image compose-test container-test test-chart build/helm precompile vulncheck fuzz clean
 
 ##@ Everyday
 
@@ -68,18 +68,24 @@ orders: build ## run a shop of nine services on three nodes, kill some of both, 
 image: static ## build the image ferrymq:local with the Go of this machine
 	scripts/container/image.sh ferry '$(IMAGE)'
 
+clean: ## remove what was built
+	rm -rf bin build
+
+help: ## list these targets
+help-all: ## list the other targets: releases, CI, faults and measurements
+help help-all:
+	@awk -v others=$(if $(filter help-all,$@),1,0) 'BEGIN {FS = ":.*## "} /^##@ / {section++} (section > 1) != others {next} \
+		/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
+		/^[a-z0-9-]+:.*## / {printf "  make %-" (others ? 21 : 8) "s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Releases
+
 static: ## build build/image/ferry, static and without the fault suite, for the image
 	@mkdir -p build/image
 	GOOS=linux go build -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
 release: ## build archives, Debian packages and checksums in build/release; VERSION=0.10.0, PLATFORMS=linux/amd64
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
-
-clean: ## remove what was built
-	rm -rf bin build
-
-help: ## list the targets
-	@awk 'BEGIN {FS = ":.*## "} /^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 ##@ CI
 
@@ -101,8 +107,8 @@ test-tools: ## the tests of the fault suite itself, and the simulation (nightly;
 test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
 	scripts/test-console.sh
 
-test-doors: ## adapters, the workers in examples, and boto3, Celery, HAProxy and the Go SDK of AWS (installed from Debian if missing)
-	scripts/test-doors.sh
+test-clients: ## adapters, the workers in examples, and boto3, Celery, HAProxy and the Go SDK of AWS (installed from Debian if missing)
+	scripts/test-clients.sh
 
 test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags access -count=1 -vet=off -parallel 6 -timeout 15m ./jepsen/access
@@ -130,7 +136,7 @@ test-chart: image build/helm ## lint and render the Helm chart, check all files 
 build/helm: # go tool would ignore the flags above, and so compile the standard library again
 	go build -C scripts/helm -ldflags '-s -w' -o '$(abspath $@)' helm.sh/helm/v4/cmd/helm
 
-precompile: $(OLD) $(FIRST) # fills the build cache for test-console and test-doors
+precompile: $(OLD) $(FIRST) # fills the build cache for test-console and test-clients
 	CGO_ENABLED=1 go list -export -test -race -tags console ./console >/dev/null
 	for adapter in adapters/*/; do CGO_ENABLED=1 go list -C $$adapter -export -test -race ./... >/dev/null || exit; done
 
@@ -243,10 +249,10 @@ false-election: ## watch a busy cluster for ten minutes: its term must not chang
 
 ##@ Measurements
 
-gap: ## kill and freeze leaders, and measure how long clients wait
+bench-failover: ## kill and freeze leaders, and measure how long clients wait
 	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestGapAtLeader(Kill|Freeze)$$' -gap-kills 20 -gap-freezes 11
 
-gap-secure: build ## the same gap while 2,000 clients reconnect, with and without TLS and users (idle machine)
+bench-failover-secure: build ## the same while 2,000 clients reconnect, with and without TLS and users (idle machine)
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags access,gap -count=1 -v -timeout 20m ./jepsen/access -run '^TestGapWithTLS'
 
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
@@ -261,8 +267,16 @@ bench-scale: build ## measure 3, 6 and 9 nodes with a tenth of a core each (4 mi
 bench-backlog: build ## measure a backlog of 5 GB in nodes of 512 MiB (10 min, 30 GB of disk space)
 	bin/ferry bench backlog
 
-bench-letters: build ## measure 100,000 and a million dead letters in nodes of 256 MiB (5 min; Linux)
+bench-dead-letters: build ## measure 100,000 and a million dead letters in nodes of 256 MiB (5 min; Linux)
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 60m ./jepsen/overload -run '^TestNodesKeepRejectedLetters$$'
 
-timers: build ## how late a million timers arrive under a steady load (12 min); TIMERS='--n 100000 --window 60s'
+bench-timers: build ## how late a million timers arrive under a steady load (12 min); TIMERS='--n 100000 --window 60s'
 	bin/ferry bench timers $(TIMERS)
+
+# Earlier names of targets.
+.PHONY: gap gap-secure timers bench-letters test-doors
+gap: bench-failover
+gap-secure: bench-failover-secure
+timers: bench-timers
+bench-letters: bench-dead-letters
+test-doors: test-clients

@@ -24,7 +24,7 @@ need librabbitmq-client-java test -f $jars/amqp-client.jar
 need libslf4j-java test -f $jars/slf4j-simple.jar
 need checkstyle command -v checkstyle
 
-sources=scripts/doors/testdata # test-doors.sh checks those in Python
+sources=scripts/doors/testdata # test-clients.sh checks those in Python
 classes=$dir:$jars/amqp-client.jar:$jars/slf4j-api.jar:$jars/slf4j-simple.jar
 
 # Google's rules only warn. The manifests of Debian's jars name optional jars, hence -path.

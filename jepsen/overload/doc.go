@@ -14,7 +14,7 @@
 // cgroups, for make test-overload-random. They need root. random_load_test.go draws a load, and random_test.go checks it.
 // make test-overload-kept runs the loads in testdata/kept, which have once failed.
 //
-// lettercost_test.go measures what dead letters cost, for make bench-letters.
+// lettercost_test.go measures what dead letters cost, for make bench-dead-letters.
 //
 // large_test.go has messages of 16 MiB on nodes with 512 MiB. It needs release 0.3.0, so
 // make test-upgrade runs it.
