@@ -3,6 +3,8 @@
 // in a checkout of a release:
 //
 //	go run ./client/testdata/released/generate client client/definitions design ferrytest transport/api transport/access transport/table
+//
+// The new program replaces that of the previous release if it has all of its lines.
 package main
 
 import (
