@@ -290,7 +290,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "a consumer of {{ $labels.queue }} has held a message for {{ $value | humanizeDuration }}"
+          summary: "a consumer of {{ $labels.queue }} has leased a message for {{ $value | humanizeDuration }}"
           description: "A consumer has left a message unacked for more than an hour. A Celery task counts from its ETA. `ferry consumer list QUEUE` names the consumer. If it hangs, restart it, and its messages are delivered again."
 
       # The increase outlasts a queue's metrics, as during an election or after a deletion. So the rule remembers

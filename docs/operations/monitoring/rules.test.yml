@@ -164,7 +164,7 @@ tests:
           - {exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "no node of ferry answers",
               description: *FerryClusterDown}}
 
-  - name: messages expire, are dropped, and are held for hours
+  - name: messages expire, are dropped, and are leased for hours
     interval: 15s
     input_series:
       - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="codes"}', values: '0x10 5x80'}
@@ -181,7 +181,7 @@ tests:
             description: &FerryMessagesDropped "The queue is full, and drops messages. Add consumers, or raise the limit with `ferry queue update`. `ferry queue show QUEUE` says whether dropped messages become dead letters."}}]
       - eval_time: 6m
         alertname: FerryMessageHeldLong
-        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has held a message for 2h 0m 0s",
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has leased a message for 2h 0m 0s",
             description: &FerryMessageHeldLong "A consumer has left a message unacked for more than an hour. A Celery task counts from its ETA. `ferry consumer list QUEUE` names the consumer. If it hangs, restart it, and its messages are delivered again."}}]
       - {eval_time: 20m, alertname: FerryMessagesExpire, exp_alerts: []}
 
