@@ -155,6 +155,26 @@ func ExampleConn_Request() {
 	}
 }
 
+// Publish many messages with one call. Each of them succeeds or fails alone.
+func ExampleConn_PublishBatch() {
+	ctx := context.Background()
+	conn, err := client.Dial(ctx, "ferry://127.0.0.1:7700")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	orders := []client.Message{{Body: []byte("two chairs")}, {Body: []byte("a table")}}
+	results, err := conn.PublishBatch(ctx, "orders", orders)
+	if err != nil {
+		log.Fatal(err) // none was published
+	}
+	for i, r := range results {
+		if r.Err != nil {
+			log.Printf("order %d: %v", i, r.Err)
+		}
+	}
+}
+
 // Poll for orders, and ack them by their handles. Any process can do that for the same queue.
 func ExampleConn_Take() {
 	ctx := context.Background()
