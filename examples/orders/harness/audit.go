@@ -44,6 +44,7 @@ var steps = map[string][]string{
 // audit compares the books with each other.
 func (b *books) audit() report {
 	r := report{placed: len(b.placed), reasons: map[string]int{}, calls: b.calls, errors: slices.Clone(b.errors)}
+	b.acceptRepairs()
 	ends := b.checkEnds(&r)
 	b.checkSteps(&r, ends)
 	b.checkFailures(&r)
@@ -51,6 +52,15 @@ func (b *books) audit() report {
 	b.checkStock(&r)
 	b.checkEvents(&r, ends)
 	return r
+}
+
+// acceptRepairs replaces each poison order of a live shop with the order that checkout has accepted after an edit.
+func (b *books) acceptRepairs() {
+	for _, e := range b.ledger {
+		if p, placed := b.placed[e.ID]; b.live && placed && e.Step == orders.Created && !json.Valid(p.body) {
+			b.placed[e.ID] = placement{order: e.Order, body: orders.JSON(e.Order), repaired: true}
+		}
+	}
 }
 
 // checkEnds checks that every order ended once and as expected. It returns the
@@ -72,6 +82,9 @@ func (b *books) checkEnds(r *report) map[int]string {
 		}
 		end(e.ID, orders.Shipped)
 		r.shipped++
+		if b.placed[e.ID].repaired { // later orders of its customer have passed it
+			continue
+		}
 		if e.ID < last[e.Customer] {
 			r.errorf("order %d of %s was shipped after order %d", e.ID, e.Customer, last[e.Customer])
 		}
@@ -105,6 +118,8 @@ func (b *books) checkEnds(r *report) map[int]string {
 func (b *books) expected(id int) (end, reason string) {
 	p := b.placed[id]
 	switch {
+	case !json.Valid(p.body) && b.live:
+		return orders.Checkout, "" // an edit may have replaced its mistake with another
 	case !json.Valid(p.body):
 		return orders.Checkout, "invalid JSON"
 	case p.order.Quantity < 1:
@@ -175,6 +190,9 @@ func (b *books) checkFailures(r *report) {
 		}
 	}
 	for _, e := range b.ledger {
+		if e.Step == orders.Created && b.placed[e.ID].repaired {
+			continue // a redrive may keep the failures
+		}
 		reported := 0
 		if e.Step == orders.Shipped && e.ID%orders.NoVanEvery == 0 {
 			reported = 1

@@ -182,6 +182,48 @@ func TestAuditFindsErrors(t *testing.T) {
 	require.Empty(t, b.audit().errors, "notifications may be lost")
 }
 
+// repaired returns the books of a live shop whose user has edited and redriven the poison order 7. It is shipped
+// after order 8 of the same customer, with another quantity, and has kept its failures.
+func repaired() *books {
+	b := consistent()
+	b.live, b.dead = true, b.dead[:len(b.dead)-1]
+	poison, later := b.placed[7], b.placed[1].order
+	later.ID = 8
+	b.placed[8] = placement{order: later, body: orders.JSON(later)}
+	b.finish(8, orders.Shipped, "")
+	edited := poison
+	edited.order.Quantity = 3
+	b.placed[7] = edited
+	b.finish(7, orders.Shipped, "")
+	b.placed[7] = poison
+	b.ledger[len(b.ledger)-len(steps[orders.Shipped])].Failures = 3
+	return b
+}
+
+func TestAuditAcceptsARepairedOrder(t *testing.T) {
+	require.Empty(t, repaired().audit().errors)
+
+	b := consistent()
+	b.live, b.dead[4].Death = true, b.dead[2].Death
+	require.Empty(t, b.audit().errors, "an edit with another mistake loses nothing")
+
+	for want, damage := range map[string]func(*books){
+		"order 7 is lost":                               func(b *books) { b.ledger = b.ledger[:len(b.ledger)-1] },
+		"order 8 is lost":                               func(b *books) { b.ledger = slices.DeleteFunc(b.ledger, func(e orders.Entry) bool { return e.ID == 8 }) },
+		"order 7 ended twice: shipped, shipped":         func(b *books) { b.ledger = append(b.ledger, b.ledger[len(b.ledger)-1]) },
+		"order 7 ended twice: shipped, checkout":        func(b *books) { b.dead = consistent().dead },
+		"order 7 was not placed":                        func(b *books) { delete(b.placed, 7) },
+		"order 7 is shipped, expected dead in checkout": func(b *books) { b.live = false },
+	} {
+		b := repaired()
+		damage(b)
+		require.Contains(t, strings.Join(b.audit().errors, "\n"), want)
+	}
+	b = consistent()
+	b.live, b.dead = true, b.dead[:len(b.dead)-1]
+	require.Equal(t, []string{"order 7 is lost"}, b.audit().errors, "its dead letter was deleted")
+}
+
 func TestAuditAllowsFailuresOfKilledProcesses(t *testing.T) {
 	b := consistent()
 	b.kills[orders.Payment], b.kills[orders.Checkout] = 1, 1

@@ -21,7 +21,7 @@ type books struct {
 	dead   []deadLetter
 	kills  map[string]int // of the consumers' processes, by queue
 	errors []string       // messages that could not be read
-	live   bool           // a user may have redriven dead letters
+	live   bool           // a user may have edited and redriven dead letters
 }
 
 type deadLetter struct {

@@ -38,9 +38,10 @@ type customers struct {
 
 // placement is an order and the message that is sent for it.
 type placement struct {
-	after time.Duration // since the beginning
-	order orders.Order
-	body  []byte
+	after    time.Duration // since the beginning
+	order    orders.Order
+	body     []byte
+	repaired bool // it was poison, and a user has edited it
 }
 
 // poison makes the body invalid JSON.

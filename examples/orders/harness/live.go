@@ -34,6 +34,9 @@ const menu = `Type a letter and Enter:
   l  the leader is killed
 `
 
+const repairHint = `         To repair it, open checkout.dlq there, press Edit, save this body, and press Redrive:
+         `
+
 var errAborted = errors.New("stopped without an audit")
 
 // user is the input of a live shop.
@@ -163,8 +166,8 @@ func (l *live) order(ctx context.Context, rng *rand.Rand) error {
 	p := placement{order: o, body: orders.JSON(o)}
 	if l.poison > 0 {
 		l.poison--
+		l.say("order %d is poison; in a few seconds, see its dead letter at %s\n%s%s", o.ID, l.page("dead"), repairHint, p.body)
 		p.poison()
-		l.say("order %d is poison; in a few seconds, see its dead letter at %s", o.ID, l.page("dead"))
 	}
 	return l.customers.place(ctx, p)
 }
