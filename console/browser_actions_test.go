@@ -315,7 +315,7 @@ func selectsMessages(u user) {
 	require.Eventually(u, func() bool { return u.queue("many").Leased == 1 }, shownWithin, 10*time.Millisecond)
 	u.submit()
 	u.sees("dialog #failure", "3 of 4 messages deleted")
-	u.sees("dialog #failure", u.messages("many")[0].ID.String()+": a consumer holds it. To take it away, pause the queue")
+	u.sees("dialog #failure", u.messages("many")[0].ID.String()+": it is leased to a consumer. To take it away, pause the queue")
 	u.sees("dialog h2", "Delete 1 message")
 	u.sees("#selected", "1 selected")
 	u.looksGood()
@@ -359,7 +359,7 @@ func handlesDeadLetters(u user) {
 	u.click("main a", "Search and select")
 	u.tick("calls.dlq", "HTTP 404", "first")
 	u.click("#selection button", "Redrive")
-	u.confirm("2 messages returned")
+	u.confirm("2 messages redriven")
 	require.Equal(u, []string{"HTTP 400"}, u.bodies("calls.dlq"))
 	require.Len(u, u.bodies("calls"), 6)
 }
@@ -370,7 +370,7 @@ func managesTopics(u user) {
 	u.fill("topic", "events", "dedup-window", "1m", "dedup-capacity", "5")
 	u.confirm("“events” is created")
 	u.press("Publish")
-	u.confirm("no queue has got it")
+	u.confirm("no queue has received it")
 	for _, queue := range []string{"billing", "audit"} {
 		u.press("New subscription")
 		u.fill("queue", queue, "filter", "order..*", "required", "on", "unique", "on")

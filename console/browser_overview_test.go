@@ -104,12 +104,12 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 		b := first.another(t)
 		b.do(chromedp.EmulateViewport(1280, 800))
 		b.open(node, "")
-		b.waitFor("#findings", "has held a message")
+		b.waitFor("#findings", "has leased a message")
 		b.waitFor("#findings", "nightly")
 		lines := b.eval(`texts(".findings > .problem > summary .what")`)
 		require.Len(t, lines, 6, "%q", lines)
 		for i, want := range []string{"“audit” has missed 691 messages", "schedule “nightly” cannot publish", "has 2 dead letters",
-			"2 queues are full", "consumer of “videos” has held a message for", "22 queues have no consumer"} {
+			"2 queues are full", "consumer of “videos” has leased a message for", "22 queues have no consumer"} {
 			require.Contains(t, lines[i], want)
 		}
 		require.Empty(t, b.eval(`outOfSight("#tiles dd, .chart, .findings > .problem > summary .what")`))

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A consumer that holds a message for longer, and settles none, is marked.
+	// A consumer that keeps a message for longer, and settles none, is marked.
 	stuckAfter = 10 * time.Second
 	// So is one with this many failures since it connected, if they outnumber its acks.
 	failsAfter = 10
@@ -34,8 +34,8 @@ type clientRow struct {
 	Probes     string // why a consumer gets only probes, and when the next one
 	Consumers  int
 	Channels   int
-	Held       int
-	Oldest     time.Duration // how long it has held its oldest message; 0 if it holds none
+	Leased     int
+	Oldest     time.Duration // of its leases; 0 if it has none
 	Speed      float32       // messages a second that it settles
 	Published  float32       // messages a second
 	Failed     int
@@ -58,7 +58,7 @@ var clientTable = table.Layout[clientRow]{Default: "held-for", Columns: map[stri
 	"node":       table.Text(func(r *clientRow) string { return r.Node }),
 	"connection": table.Text(func(r *clientRow) string { return r.Connection }),
 	"held-for":   table.Number(func(r *clientRow) time.Duration { return r.Oldest }),
-	"leased":     table.Number(func(r *clientRow) int { return r.Held }),
+	"leased":     table.Number(func(r *clientRow) int { return r.Leased }),
 	"settled":    table.Number(func(r *clientRow) float32 { return r.Speed }),
 	"failed":     table.Number(func(r *clientRow) int { return r.Failed }),
 	"published":  table.Number(func(r *clientRow) float32 { return r.Published }),
@@ -70,13 +70,13 @@ func consumersOf(r *http.Request, conn *client.Conn, queue string) clientList {
 	return listClients(r, conn.Consumers(r.Context(), queue, client.MissingNodes(&missing)), &missing, func(i client.ConsumerInfo) clientRow {
 		r := clientRow{
 			Key: fmt.Sprint(i.ID), Connection: i.Connection, Name: i.Name, Addr: i.Addr, Node: i.Node,
-			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
+			Leased: i.Held, Oldest: leasedFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
 		switch {
 		case i.Taker != (client.Taker{}):
 			r.State, r.Class = "taken", "good"
 		case i.Closing:
-			r.State, r.Class = "stops", "notice"
+			r.State, r.Class = "stopping", "notice"
 		case i.Node == "":
 			r.State, r.Class = "not connected", "blocked"
 		case i.Breaker.State > client.BreakerClosed:
@@ -93,7 +93,7 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 	return listClients(r, conn.Connections(r.Context(), client.MissingNodes(&missing)), &missing, func(i client.ConnectionInfo) clientRow {
 		r := clientRow{
 			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
-			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
+			Leased: i.Held, Oldest: leasedFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
 		r.Published, r.Channels = float32(i.PublishSpeed), i.Channels
 		r.State, r.Class = workState(&r, i.Workload)
@@ -114,7 +114,7 @@ func workState(r *clientRow, w client.Workload) (text, class string) {
 	switch {
 	case r.Speed == 0 && r.Oldest >= stuckAfter:
 		return "settles nothing", "blocked"
-	case r.Held == 0 && r.Speed+r.Published == 0:
+	case r.Leased == 0 && r.Speed+r.Published == 0:
 		return "idle", ""
 	case w.Speed > 0 && w.Failed >= failsAfter && 2*w.Failed > w.Settled:
 		return "most attempts failed", "blocked"
@@ -122,15 +122,15 @@ func workState(r *clientRow, w client.Workload) (text, class string) {
 	return "works", "good"
 }
 
-// heldFor returns how long a client has held a message, and 0 if it holds none.
-func heldFor(since time.Time) time.Duration {
+// leasedFor returns how long a client has leased a message, and 0 if it has none.
+func leasedFor(since time.Time) time.Duration {
 	if since.IsZero() {
 		return 0
 	}
 	return max(time.Millisecond, time.Since(since)) // the clocks of nodes differ
 }
 
-// listClients returns a page of clients, by default those that have held a message longest.
+// listClients returns a page of clients, by default those that have leased a message longest.
 func listClients[T any](r *http.Request, all iter.Seq2[T, error], missing *[]client.MissingNode, row func(T) clientRow) (l clientList) {
 	rows, more, err := collect(all, row)
 	if err != nil {

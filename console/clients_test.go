@@ -41,7 +41,7 @@ func TestClientsWithTheOldestMessageAreShown(t *testing.T) {
 		for i := 0; yield(i, nil); i++ {
 		}
 	}
-	l := listClients(plainRequest, many, new([]client.MissingNode), func(i int) clientRow { return clientRow{Held: 1, Oldest: time.Duration(i)} })
+	l := listClients(plainRequest, many, new([]client.MissingNode), func(i int) clientRow { return clientRow{Leased: 1, Oldest: time.Duration(i)} })
 	require.True(t, l.More)
 	require.Equal(t, listMax, l.All)
 	require.Len(t, l.Rows, table.PageRows)

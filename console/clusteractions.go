@@ -20,7 +20,7 @@ func askClose(t *task) (*form.Form, error) {
 		}
 		if c.ID == t.on.Get("connection") {
 			return &form.Form{Title: "Close this connection?", Submit: "Close the connection", Items: []string{shown(cmp.Or(c.Name, c.ID) + " from " + c.Addr)},
-				Text: "It holds " + plural(c.Held, "message") + ". Other consumers get its messages at once.",
+				Text: "It has " + plural(c.Held, "leased message") + ". Other consumers get its messages at once.",
 				Loss: "If it owns queues, such as exclusive ones of AMQP, this permanently deletes them."}, nil
 		}
 	}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"slices"
@@ -38,13 +39,28 @@ func (deadError) ShortenedWarning() string { return letters.ShortenedWarning }
 
 // Why returns the reason of their death, with the number of failures if those were the reason.
 func (e deadError) Why() string {
-	switch {
-	case e.Reason != api.DeathFailures:
-		return e.Reason
-	case len(e.IDs) == 1:
+	switch one := len(e.IDs) == 1; {
+	case e.Reason == api.DeathFailures && one:
 		return "it failed " + plural(e.Failures, "time")
+	case e.Reason == api.DeathFailures:
+		return "each failed up to " + plural(e.Failures, "time")
+	case one:
+		return "it " + deathText(e.Reason)
 	}
-	return "each failed up to " + plural(e.Failures, "time")
+	return "each " + deathText(e.Reason)
+}
+
+var deathTexts = map[string]string{
+	api.DeathFailures: "failed too often",
+	api.DeathRejected: "was rejected",
+	api.DeathExpired:  "expired",
+	api.DeathOverflow: "was pushed out of the full queue",
+	api.DeathGroup:    "was in a group whose first message died",
+}
+
+// deathText completes "because it …" for the reason of a dead letter.
+func deathText(reason string) string {
+	return cmp.Or(deathTexts[reason], "had the reason "+shown(reason))
 }
 
 // Samples returns some of the dead letters.

@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -92,9 +93,44 @@ func deleteExchange(t *task) (outcome, error) {
 	return done("The exchange " + t.by.title(name) + " is deleted.").at(Path + "exchanges"), t.conn.DeleteExchange(t.ctx, name)
 }
 
+// mayBind reports whether the user has the rights on both ends of a binding. For an end that is not named yet, any will do.
+func mayBind(c *caller, on url.Values) bool {
+	users := c.console.o.Users
+	if users == nil {
+		return true
+	}
+	may := func(verb access.Verb, name string) bool {
+		if name == "" {
+			return users.Rules().MaySome(c.principal.User, verb)
+		}
+		return c.may(verb, name)
+	}
+	return may(access.Consume, on.Get("exchange")) && may(access.Bind, on.Get("destination"))
+}
+
+// bindable returns the first queues that the user may bind to an exchange, from the vhost of the exchange.
+func (c *caller) bindable(exchange string) (names []string) {
+	const namesMax = 1000
+	s, users := c.sampler.last(), c.console.o.Users
+	if s == nil {
+		return nil
+	}
+	for _, q := range s.queues {
+		if len(names) < namesMax && !q.IsDeadLetters() && q.Topic == "" && vhost.Of(q.Name) == vhost.Of(exchange) &&
+			(users == nil || users.Rules().MayBind(c.principal.User, exchange, q.Name)) {
+			names = append(names, q.Name)
+		}
+	}
+	return names
+}
+
 func askBinding(t *task) (*form.Form, error) {
+	to := nameField("destination", "To", "orders")
+	if exchange := t.Text("exchange"); exchange != "" {
+		to.Listed, to.Placeholder = t.by.bindable(exchange), "choose a queue, or type a name"
+	}
 	f := &form.Form{Title: "New binding", Text: "A binding passes the messages that match it from an exchange to a queue.", Submit: "Bind"}
-	return f.Add(nameField("exchange", "From the exchange", "amq.topic"), nameField("destination", "To", "orders"),
+	return f.Add(nameField("exchange", "From the exchange", "amq.topic"), to,
 		form.Field{Name: "key", Label: "Routing key", Help: "for a topic exchange, * matches one word and # any number of words; for x-consistent-hash, a weight such as 1"},
 		form.Field{Name: "to-exchange", Label: "To an exchange", Kind: form.Switch, Help: "the destination is an exchange, not a queue"},
 		form.Field{Name: "arguments", Label: "Arguments", Kind: form.Lines, Rows: 2, Placeholder: `{"x-match": "any", "region": "eu"}`,

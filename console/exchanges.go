@@ -19,6 +19,8 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // The pages of exchanges, and the bindings on the page of a queue.
@@ -46,8 +48,9 @@ type exchangeRates struct {
 
 // exchangeTraffic is the part of a sample that concerns exchanges.
 type exchangeTraffic struct {
-	at     time.Time
-	byName map[string]exchangeCounts // at most listMax, and as many built-in ones; nil if they were not read
+	at        time.Time
+	byName    map[string]exchangeCounts // at most listMax, and as many built-in ones; nil if they were not read
+	snsTopics uint64
 }
 
 type exchangeCounts struct {
@@ -81,6 +84,9 @@ func (t *exchangeTraffic) add(e *client.ExchangeInfo, before *exchangeTraffic) {
 		now.exchangeRates = exchangeRates{float32(less(now.in, was.in)) / seconds, float32(less(now.out, was.out)) / seconds, true}
 	}
 	t.byName[e.Name] = now
+	if status.IsSNSTopic(e) {
+		t.snsTopics++
+	}
 }
 
 // exchangeRow returns an exchange with the rates of a sample. s may be nil.
@@ -178,23 +184,34 @@ type exchangeData struct {
 	From, To   bindingList
 	Unroutable *status.Unroutable
 	BindKeys   []offer
+
+	AlternateLink exchangeLink
+}
+
+// exchangeLink is an exchange that a setting names. If it neither exists nor is missing, the user cannot know.
+type exchangeLink struct {
+	Name            string
+	Exists, Missing bool
+}
+
+func (c *caller) exchangeLink(ctx context.Context, name string) exchangeLink {
+	if name == "" || name == api.HiddenName || vhost.Original(name, nil) == status.DefaultExchange || !c.may(access.Any, name) {
+		return exchangeLink{Name: name}
+	}
+	_, err := c.conn.Exchange(ctx, name)
+	return exchangeLink{name, err == nil, errors.Is(err, client.ErrNotFound)}
 }
 
 // bindKeys returns a button for each key of the unroutable messages that the page shows no binding for.
 func (d *exchangeData) bindKeys(c *caller) (all []offer) {
 	const keysMax = 12
-	if d.Type != client.ExchangeDirect && d.Type != client.ExchangeTopic { // the others match no key
+	if !routesByKey(d.Type) {
 		return nil
 	}
-	var keys []string
-	for _, sender := range d.Unroutable.Senders {
-		keys = append(keys, sender.Keys...)
-	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
+	for _, key := range d.Unroutable.Keys() {
 		// The trace shortens a long key, and a form loses spaces and control characters.
 		exact := !strings.HasSuffix(key, "…") && key == strings.TrimSpace(key) && !strings.ContainsFunc(key, unicode.IsControl)
-		if exact && len(all) < keysMax && !slices.ContainsFunc(d.From.Rows, func(b bindingRow) bool { return b.Key == key }) {
+		if exact && len(all) < keysMax && !slices.ContainsFunc(d.From.Rows, func(b bindingRow) bool { return keyMatches(d.Type, b.Key, key) }) {
 			o := c.offers(url.Values{"exchange": {d.Name}, "key": {key}}, "bind")[0]
 			o.Label = "Bind " + words.Quote(key)
 			all = append(all, o)
@@ -220,6 +237,8 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 		exchangeRow: c.sampler.last().exchangeRow(e),
 		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).page(r, c, "out-"),
 		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).page(r, c, "in-"),
+
+		AlternateLink: c.exchangeLink(r.Context(), e.Alternate),
 	}
 	if s := c.sampler.last(); s != nil {
 		if i := slices.IndexFunc(s.unroutable, func(u status.Unroutable) bool { return u.Name == name }); i >= 0 {
@@ -240,6 +259,7 @@ type bindingRow struct {
 	client.BindingInfo
 	ID     string // of its row, so that a refresh moves the row with its button
 	Offers []offer
+	Full   bool                    // its queue refuses messages
 	SNS    *status.SNSSubscription // nil for another binding
 }
 
@@ -267,6 +287,8 @@ func (l bindingList) page(r *http.Request, c *caller, prefix string) bindingList
 	for i := range page.Rows {
 		on := bindingValues(&page.Rows[i].Binding)
 		page.Rows[i].ID, page.Rows[i].Offers = prefix+on.Encode(), c.offers(on, "unbind")
+		q := c.sampler.last().queue(page.Rows[i].Destination)
+		page.Rows[i].Full = q != nil && !page.Rows[i].ToExchange && q.Refuses()
 	}
 	return bindingList{page, errors.Join(l.Failure, err)}
 }

@@ -22,3 +22,13 @@ func TestUnroutableMessagesOfTheDefaultExchangeLeadToTheQueues(t *testing.T) {
 	s.linkUnroutable(t.Context(), nil)
 	require.Equal(t, "queues", s.unroutable[0].Page)
 }
+
+func TestKeysMatchAsInAnExchange(t *testing.T) {
+	for pattern, want := range map[string]bool{
+		"a.b.c": true, "#": true, "a.#": true, "a.*.c": true, "#.a.#.c.#": true, "": false, "*": false, "a.*": false, "a.b.c.*": false, "#.b": false,
+	} {
+		require.Equal(t, want, keyMatches(client.ExchangeTopic, pattern, "a.b.c"), pattern)
+	}
+	require.False(t, keyMatches(client.ExchangeTopic, "*", ""))
+	require.False(t, keyMatches(client.ExchangeDirect, "#", "a"))
+}

@@ -111,7 +111,7 @@ func readWiring(ctx context.Context, conn *client.Conn, s *sample) *wiring {
 	if s.seesAll {
 		w.readUses(ctx, conn, o)
 	} else {
-		w.noPublishers = "Publishers are drawn only for a user with the right look on all names."
+		w.noPublishers = "Publishers are drawn only for a user with the right “look” on all names."
 	}
 	w.until = time.Now().Add(min(wiringRest*time.Since(began), time.Minute))
 	return w

@@ -33,6 +33,7 @@ var functions = template.FuncMap{
 	"ferry":   remedy.Ferry,
 	"message": messagePath,
 	"reason":  reason,
+	"death":   deathText,
 	"nav":     func(path, text, here string) navLink { return navLink{path, text, path == here} },
 	"summary": letters.Summary,
 	"allowed": anyAllowed,

@@ -60,6 +60,9 @@ func (t *task) showNames(f *form.Form, fields []string) {
 	}
 	for _, x := range named {
 		x.Value, x.Was = t.by.typed(v, x.Value), t.by.typed(v, x.Was)
+		for i, native := range x.Listed {
+			x.Listed[i] = t.by.typed(v, native)
+		}
 	}
 	choice := form.Field{Name: "vhost", Label: "In vhost", Kind: form.Choice, Value: string(v), Was: string(v),
 		Help: "of the queues and exchanges that you name here", Choices: []form.Option{{Text: "none: native names"}}}

@@ -78,7 +78,7 @@ func (t *task) selection() (refs []client.MessageRef, err error) {
 			place = t.Text("place")
 		}
 		if ref.Place, err = strconv.ParseUint(place, 10, 64); err != nil && place != "" {
-			return nil, inputf("%q is no place in a queue", place)
+			return nil, inputf("%q is not a place in a queue", place)
 		}
 		refs = append(refs, ref)
 	}
@@ -160,7 +160,7 @@ func plainly(queue string, err error) error {
 	if strings.HasSuffix(queue, api.DeadLetterSuffix) { // a dead letter cannot be requeued
 		advice = "Stop that consumer or wait until its lease ends, and try again"
 	}
-	return &Refusal{Status: statusOf(err), Reason: "a consumer holds it. " + advice}
+	return &Refusal{Status: statusOf(err), Reason: "it is leased to a consumer. " + advice}
 }
 
 // remove is like amend for an action after which the messages are not in the queue, so that the page
@@ -185,16 +185,16 @@ func deliverMessages(t *task) (outcome, error) {
 	})
 }
 
-func askReturn(t *task) (*form.Form, error) {
+func askRedriveMessages(t *task) (*form.Form, error) {
 	f, err := t.selectionForm("Redrive %s?")
 	if err == nil {
-		f.Text, f.Loss = "Each dead letter returns to the queue in which it died.", "The counts and errors of earlier attempts are lost."
+		f.Text, f.Loss = "Each dead letter goes back to the queue in which it died.", "The counts and errors of earlier attempts are lost."
 	}
 	return f, err
 }
 
-func returnMessages(t *task) (outcome, error) {
-	return t.remove("returned", func(queue string, refs ...client.MessageRef) ([]error, error) {
+func redriveMessages(t *task) (outcome, error) {
+	return t.remove("redriven", func(queue string, refs ...client.MessageRef) ([]error, error) {
 		return t.conn.MoveMessages(t.ctx, queue, client.Move{Reset: true}, refs...)
 	})
 }

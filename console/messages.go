@@ -103,12 +103,12 @@ func filterOf(v url.Values) (f client.Filter, err error) {
 	f.Header, f.HeaderValue, _ = strings.Cut(v.Get("header"), "=")
 	if older := v.Get("older"); older != "" {
 		if f.OlderThan, err = duration.Parse(older); err != nil {
-			return f, inputf("%q is no duration like 10m", older)
+			return f, inputf("%q is not a duration like 10m", older)
 		}
 	}
 	if after := v.Get("after"); after != "" {
 		if f.After, err = strconv.ParseUint(after, 10, 64); err != nil {
-			return f, inputf("%q is no place in a queue", after)
+			return f, inputf("%q is not a place in a queue", after)
 		}
 	}
 	return f, nil

@@ -89,7 +89,7 @@ func published(c *caller, r client.Receipt, target string, isQueue bool) outcome
 	case r.Replaced:
 		n.Text = "Message " + id.String() + " has replaced " + r.First.String() + ", which had the same deduplication ID."
 	case !isQueue && r.Queues == 0:
-		return outcome{report: report{Text: "The message is published, but no queue has got it.", Warns: true}}
+		return outcome{report: report{Text: "The message is published, but no queue has received it.", Warns: true}}
 	case !isQueue:
 		n.Text = "Message " + id.String() + " is published to " + plural(r.Queues, "queue") + "."
 	}

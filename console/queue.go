@@ -30,6 +30,7 @@ type queueData struct {
 	Schedules int
 	Bind      []offer
 	DeadPath  string
+	DeadRoute exchangeLink
 	Clients   clientList
 	Bindings  bindingList
 
@@ -98,6 +99,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	}
 	if q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + words.Path(q.DeadLetter)
+		d.DeadRoute = c.exchangeLink(r.Context(), q.Rules.DeadLetterRoute.Exchange)
 		labels, err := declaration.LabelsOf(r.Context(), conn, &q)
 		if err != nil {
 			return view{}, err
@@ -112,10 +114,10 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
-	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {
+	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) {
 		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
 	}
-	d.Clients.Missing = []string{"you lack the right look on this queue"}
+	d.Clients.Missing = []string{"you lack the right “look” on this queue"}
 	if c.may(access.Look, name) {
 		e, err := conn.Explain(r.Context(), name)
 		if err != nil {

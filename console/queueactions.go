@@ -174,7 +174,7 @@ func messagesIn(q *client.QueueInfo) uint64 {
 func askPurge(t *task) (*form.Form, error) {
 	q, err := t.queue()
 	f := &form.Form{Title: "Purge " + t.by.title(q.Name) + "?",
-		Loss: "This permanently deletes all messages of the queue that no consumer holds: now " + plural(messagesIn(&q)-q.Leased, "message") + "."}
+		Loss: "This permanently deletes all messages of the queue that are not leased: now " + plural(messagesIn(&q)-q.Leased, "message") + "."}
 	return f.Add(t.typedField(q.Name)), err
 }
 

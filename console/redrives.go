@@ -52,14 +52,14 @@ func askRedrive(t *task) (*form.Form, error) {
 		return nil, err
 	}
 	f := &form.Form{Title: "Redrive " + plural(len(e.IDs), "dead letter") + "?", Items: []string{e.Title}, Submit: "Redrive",
-		Text: "The dead letters with this error return to " + t.by.title(e.DiedIn) + ".", Loss: "The counts and errors of earlier attempts are lost."}
+		Text: "The dead letters with this error go back to " + t.by.title(e.DiedIn) + ".", Loss: "The counts and errors of earlier attempts are lost."}
 	return f.Add(form.Field{Name: "rate", Label: "Messages a second", Placeholder: "no limit"}), nil
 }
 
 func parseRate(text string) (float64, error) {
 	rate, err := strconv.ParseFloat(text, 64)
 	if err != nil || !(rate >= 0 && rate <= redriveMax) {
-		return 0, fmt.Errorf("%q is no number of messages a second up to %d", text, redriveMax)
+		return 0, fmt.Errorf("%q is not a number of messages a second up to %d", text, redriveMax)
 	}
 	return rate, nil
 }
@@ -176,7 +176,7 @@ func (j *jobs) room() bool {
 }
 
 func redriveText(r client.RedriveResult, err error) string {
-	text := fmt.Sprintf("%d returned, %d gone, %d refused", r.Moved, r.Gone, r.Failed)
+	text := fmt.Sprintf("%d redriven, %d gone, %d refused", r.Moved, r.Gone, r.Failed)
 	if refused := views.Refused(r); len(refused) > 0 {
 		text += fmt.Sprintf(", for example %v (%s)", refused[0], reason(r.Errors[refused[0]].Error()))
 	}

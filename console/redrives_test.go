@@ -25,6 +25,6 @@ func TestOnlyRunningRedrivesKeepOthersFromStarting(t *testing.T) {
 
 func TestRedriveNamesOneRefusalOnce(t *testing.T) {
 	r := client.RedriveResult{Moved: 1, Failed: 2, Errors: map[client.MessageID]error{{Index: 7}: errors.New("ferry: taken"), {Index: 8}: errors.New("full")}}
-	require.Equal(t, "1 returned, 0 gone, 2 refused, for example 0-7-0 (taken)", redriveText(r, nil))
+	require.Equal(t, "1 redriven, 0 gone, 2 refused, for example 0-7-0 (taken)", redriveText(r, nil))
 	require.Contains(t, redriveText(r, errors.New("no leader")), "ended early: no leader")
 }

@@ -51,6 +51,7 @@ type sampler struct {
 	// Only run uses these.
 	finder  finding.Finder
 	regular *sample // the last one in the histories
+	repairs repairs
 
 	mu      sync.Mutex
 	conn    *client.Conn // nil until it is connected
@@ -146,8 +147,8 @@ func (s *sample) queue(name string) *status.Queue {
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
 	if was := s.queue(q.Name); was != nil && was.Incarnation == q.Incarnation {
-		q.In, q.Out, q.Left, q.Rated, q.Stuck, q.HeldUp, q.Looping = was.In, was.Out, was.Left, was.Rated, was.Stuck, was.HeldUp, was.Looping
-		q.Failing, q.PublishersWait = was.Failing, was.PublishersWait
+		q.In, q.Out, q.Left, q.Rated, q.Stuck, q.Stalled, q.Looping = was.In, was.Out, was.Left, was.Rated, was.Stuck, was.Stalled, was.Looping
+		q.Failing, q.PublishersWait, q.Paced = was.Failing, was.PublishersWait, was.Paced
 	}
 	return q
 }
@@ -433,6 +434,7 @@ func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
 		status.AddSenders(asking, conn, next.unroutable)
 	}
 	next.linkUnroutable(asking, conn)
+	s.repairs = s.repairs.next(asking, conn, next)
 	next.found = s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
 		Drops: next.drops, Unroutable: next.unroutable, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
 	next.findings = finding.Rank(next.found)

@@ -44,6 +44,8 @@ func TestPagesShowAnSNSTopic(t *testing.T) {
 	require.NotContains(t, strings.ToLower(awaitPage(t, c, "", "“audit” is 100 % full")), "unroutable")
 	awaitPage(t, c, "trace?find="+id, `Last seen in <a href="/console/queues/audit">`)
 	awaitPage(t, c, "queues/paid", "subscription audit, which is full")
+	awaitPage(t, c, "topics", `<a href="/console/exchanges">Exchanges</a> lists 1 SNS topic.`)
+	require.Regexp(t, `(?s)>audit<[^\n]*?>queue full<`, awaitPage(t, c, "exchanges/events", ">works<"))
 	for _, path := range []string{"exchanges/events", "queues/paid"} {
 		awaitPage(t, c, path, "SNS subscription", `{"kind":["<img>"]}`, "filter on the body", "raw delivery")
 		require.NotContains(t, request(c, path, nil).Body.String(), "<img>")

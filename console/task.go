@@ -42,7 +42,7 @@ func (o outcome) at(page string) outcome {
 }
 
 var (
-	errReadOnly = &Refusal{Status: http.StatusForbidden, Reason: "This console only shows. Start it with --console write to change something."}
+	errReadOnly = &Refusal{Status: http.StatusForbidden, Reason: "This console is read-only. Start it with --console write to change something."}
 	errNoRight  = &Refusal{Status: http.StatusForbidden, Reason: "You lack a right that this action needs."}
 )
 

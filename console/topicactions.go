@@ -45,7 +45,7 @@ func askDeleteTopic(t *task) (*form.Form, error) {
 	if topic.Subscriptions == 0 {
 		f.Text, f.Hidden = "It has no subscription.", url.Values{"if-unused": {form.On}} // the user has not agreed to lose a new one
 	} else {
-		lost = append(lost, plural(topic.Subscriptions, "subscription")+" with all their messages and dead letters")
+		lost = append(lost, plural(topic.Subscriptions, "subscription")+" with all messages and dead letters")
 	}
 	f.Loss = "This permanently deletes " + listed(append([]string{"the topic"}, lost...)) + "."
 	for q, err := range t.conn.Subscriptions(t.ctx, topic.Name) {
@@ -74,7 +74,7 @@ func deleteTopic(t *task) (outcome, error) {
 	}
 	err := t.conn.DeleteTopic(t.ctx, name, only...)
 	if errors.Is(err, client.ErrInUse) {
-		return outcome{}, t.Wrong("", "The topic has got a subscription meanwhile, so nothing was done.")
+		return outcome{}, t.Wrong("", "A subscription was added to the topic meanwhile, so nothing was done.")
 	}
 	return done("The topic " + words.Quote(name) + " is deleted.").at(Path + "topics"), err
 }

@@ -9,7 +9,8 @@ import (
 
 type topicsData struct {
 	list[client.TopicInfo]
-	Lacks []string // shards that did not answer
+	Lacks     []string // shards that did not answer
+	SNSTopics uint64
 }
 
 var topicTable = table.Layout[client.TopicInfo]{Default: "name", Columns: map[string]table.Column[client.TopicInfo]{
@@ -24,6 +25,9 @@ func (c *caller) topics(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	var d topicsData
+	if s := c.sampler.last(); s != nil {
+		d.SNSTopics = s.traffic.snsTopics
+	}
 	rows, more, err := collect(conn.Topics(r.Context(), "", client.MissingShards(&d.Lacks)), func(t client.TopicInfo) client.TopicInfo { return t })
 	if err == nil {
 		d.list, err = arrange(r, topicTable, rows, more)

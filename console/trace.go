@@ -187,7 +187,7 @@ func (c *caller) searchOptions(id string, v url.Values) (o search.Options, err e
 	if o.AllQueues {
 		o.From = &search.Position{Queue: v.Get("from")}
 		if o.From.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
-			return o, inputf("%q is no place in a queue", v.Get("after"))
+			return o, inputf("%q is not a place in a queue", v.Get("after"))
 		}
 	}
 	return o, nil

@@ -113,7 +113,7 @@ func (n doorNode) Connect(ctx context.Context, who door.Caller, opts ...client.O
 	if broker.Protocol(who.Handler) == broker.ProtocolManagement {
 		opts = append(opts, client.WithEnvelopes())
 	}
-	return n.connect(ctx, who.Principal, broker.Protocol(who.Handler), who.Host, append(opts, client.WithName(who.Handler+" door of "+n.conf.Node))...)
+	return n.connect(ctx, who.Principal, broker.Protocol(who.Handler), who.Host, append(opts, client.WithName(who.Handler+" client"))...)
 }
 
 // asProblem converts the error of a login, which may be nil, for a door.

@@ -42,6 +42,16 @@ func TestConsoleShowsUnroutableMessagesWithKeyAndSender(t *testing.T) {
 	shop := n.logIn(n.addUser(&access.User{Name: "shop", Look: []string{"shop.>"}}))
 	require.NotContains(t, shop.waitFor("/console/flow", ">1 dropped</text>"), "secret")
 	require.NotContains(t, shop.want(http.StatusOK, "/console/exchanges/shop.events"), "secret")
+
+	for _, queue := range []string{"shop.paid", "billing"} {
+		require.NoError(t, n.conn.CreateQueue(ctx, queue, client.QueueSettings{}))
+	}
+	all, own := []string{access.All}, []string{"shop.>"}
+	manager := n.logIn(n.addUser(&access.User{Name: "manager", Look: all, Manage: own, Publish: own}))
+	require.NotContains(t, manager.waitFor("/console/exchanges/shop.events", "secret-sender"), "/console/do/bind", "it may not consume the exchange")
+	binder := n.logIn(n.addUser(&access.User{Name: "binder", Look: all, Manage: own, Publish: own, Consume: own}))
+	binder.waitFor("/console/exchanges/shop.events", "Bind “")
+	require.NotContains(t, binder.waitFor("/console/do/bind?exchange=shop.events", `<option value="shop.paid">`), "billing")
 }
 
 func TestTheGroupsThatWaitedLongestAreNamed(t *testing.T) {

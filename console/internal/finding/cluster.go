@@ -45,7 +45,7 @@ func OfCluster(c status.Cluster) (all []Finding) {
 
 var held = kind{api.ExplainHeld, "queues are held, so their publishers wait"}
 
-var slowedBadges = map[string]string{api.ExplainPaced: "paced", api.ExplainReadyLimit: "trim waits"}
+var slowedBadges = map[string]string{api.ExplainPaced: status.Paced.Text, api.ExplainReadyLimit: "trim waits"}
 
 // heldQueues returns the held and slowed queues that the user may see, with the names that pages give them.
 func heldQueues(c status.Cluster) (all []Finding) {
@@ -68,11 +68,11 @@ func heldQueues(c status.Cluster) (all []Finding) {
 	return all
 }
 
-// markHeld sets PublishersWait in the queues of a sample.
+// markHeld sets PublishersWait and Paced in the queues of a sample.
 func markHeld(s *Sample) {
 	for _, f := range heldQueues(s.Cluster) {
-		if q := status.Find(s.Queues, f.queue); q != nil && f.Harm == Blocked {
-			q.PublishersWait = true
+		if q := status.Find(s.Queues, f.queue); q != nil {
+			q.PublishersWait, q.Paced = q.PublishersWait || f.Harm == Blocked, q.Paced || f.badge == status.Paced.Text
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 const (
 	consumersMax = 10_000 // among which the stuck and the failing ones are searched
 
-	// A consumer is stuck if it holds a message for so many leases of its queue, within these bounds. The
+	// A consumer is stuck if it keeps a message for so many leases of its queue, within these bounds. The
 	// lease says how long the queue's owner expects a job to take.
 	stuckLeases = 5
 	stuckMin    = 10 * time.Second
@@ -30,7 +30,7 @@ const (
 )
 
 var (
-	stuck   = kind{"stuck", "consumers have held a message for long"}
+	stuck   = kind{"stuck", "consumers have leased a message for a long time"}
 	failing = kind{"failing", "consumers keep failing, and get only probes"}
 )
 
@@ -50,8 +50,8 @@ func amongConsumers(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) 
 			break
 		}
 		q, seen := s.queue(c.Queue)
-		if held := s.At.Sub(c.HeldSince); seen && !c.HeldSince.IsZero() && held >= min(max(stuckLeases*q.Settings.Lease, stuckMin), stuckMax) {
-			all = append(all, stuckConsumer(c, q, held))
+		if leased := s.At.Sub(c.HeldSince); seen && !c.HeldSince.IsZero() && leased >= min(max(stuckLeases*q.Settings.Lease, stuckMin), stuckMax) {
+			all = append(all, stuckConsumer(c, q, leased))
 		}
 		// While the queue's breaker is not closed, all consumers fail, and the queue has the finding.
 		if seen && q.Breaker.State == client.BreakerClosed && c.Breaker.State > client.BreakerClosed && s.At.Sub(c.Breaker.LastErrorAt) < failingShown {
@@ -76,13 +76,13 @@ func markStuck(s *Sample, found []Finding) (current []Finding) {
 	return current
 }
 
-func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Finding {
+func stuckConsumer(c client.ConsumerInfo, q status.Queue, leased time.Duration) Finding {
 	f := about(q, Stuck, stuck, uint64(c.Held))
 	f.Key += fmt.Sprint(" ", c.ID)
 	f.Link += "#consumers"
-	f.Title = "A consumer of " + q.Title() + " has held a message for " + words.About(held)
+	f.Title = "A consumer of " + q.Title() + " has leased a message for " + words.About(leased)
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
-	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases." + connectionOf(c)
+	f.Detail = "It has " + words.Plural(c.Held, "leased message") + ", which no other consumer gets while it extends their leases." + connectionOf(c)
 	f.Remedy, f.Command = "If its job hangs, close its connection or restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)
 	if c.Speed > 0 {
 		f.Remedy += " If the message only waits for a free handler, lower the prefetch."

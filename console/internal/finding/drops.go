@@ -17,10 +17,10 @@ func unaskedDrops(s *Sample) (all []Finding) {
 		if d.Reason.Asked() || d.Reason == api.DropMissed || ago > missedShown { // lostMessages has the missed ones
 			continue
 		}
-		k := kind{"dropped " + d.Reason.String(), "places have dropped messages: " + d.Reason.String()}
+		k := kind{"dropped " + d.Reason.String(), "queues, topics or exchanges have dropped messages: " + d.Reason.String()}
 		f := Finding{Harm: Lost, Key: k.id + " " + d.Name, Link: "dead#drops", kind: k, subject: s.title(d.Name), messages: d.Messages}
 		f.Title = f.subject + " has dropped " + words.Plural(d.Messages, "message") + ": " + d.Reason.String()
-		f.Aside, f.Detail, f.Remedy = "the last "+words.Ago(max(ago, 0)), "No setting has asked for this: "+d.Reason.Text()+".", d.Reason.Remedy()
+		f.Aside, f.Detail, f.Remedy = words.Last(max(ago, 0)), "No setting has asked for this: "+d.Reason.Text()+".", d.Reason.Remedy()
 		if _, isQueue := s.queue(d.Name); isQueue {
 			f.queue, f.Command = d.Name, remedy.Ferry("queue show", d.Name)
 		}
@@ -36,7 +36,7 @@ var unroutable = kind{"unroutable", "exchanges or topics have unroutable message
 func unroutableMessages(s *Sample) (all []Finding) {
 	for _, u := range s.Unroutable {
 		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: cmp.Or(u.Page, "dead#drops"), kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
-		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), "the last "+words.Ago(s.At.Sub(u.Last))
+		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), words.Last(s.At.Sub(u.Last))
 		f.Detail = "No binding or subscription matches them."
 		f.Remedy = "Correct the sender's routing key, or bind a queue for it. An alternate exchange can keep such messages."
 		if u.ByDefault() {
@@ -46,7 +46,7 @@ func unroutableMessages(s *Sample) (all []Finding) {
 			if i == 0 {
 				f.Aside = sentKeys(sender) + " · " + f.Aside
 			}
-			f.Detail += "\n" + sentKeys(sender) + ", the last " + words.Ago(s.At.Sub(sender.Last))
+			f.Detail += "\n" + sentKeys(sender) + ", " + words.Last(s.At.Sub(sender.Last))
 		}
 		all = append(all, f)
 	}

@@ -57,7 +57,7 @@ type Finder struct {
 }
 
 // Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
-// It sets Stuck, Looping, HeldUp and PublishersWait in the queues of the sample.
+// It sets Stuck, Looping, Stalled, Paced and PublishersWait in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
 	markHeld(s)
@@ -73,7 +73,7 @@ func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Findi
 			source := strings.TrimSuffix(q.Name, api.DeadLetterSuffix)
 			if l := f.losses[source]; l.dead.count > 0 && q.IsDeadLetters() {
 				ago := s.At.Sub(l.dead.last)
-				dead.Aside = "the last " + words.Ago(ago)
+				dead.Aside = words.Last(ago)
 				if asked < askMax && s.MayLook(q.Name) {
 					asked++
 					if read < newestMax && !s.At.Before(l.newest.due) {

@@ -26,7 +26,7 @@ const (
 	Full                 // a queue refuses or drops messages, or soon will
 	Degraded             // a node, shard or consumer is not well
 	Stuck                // a consumer keeps a message from all others, or requeues it in a loop
-	Held                 // messages are not delivered until an operator acts
+	Stalled              // messages are not delivered until an operator acts
 	Notice
 )
 
@@ -38,7 +38,7 @@ var harms = [...]status.State{
 	Full:     {Text: "full", Class: status.Blocked},
 	Degraded: {Text: "degraded", Class: status.Blocked},
 	Stuck:    {Text: "stuck", Class: status.Blocked},
-	Held:     {Text: "held up", Class: status.Notice},
+	Stalled:  {Text: "stalled", Class: status.Notice},
 	Notice:   {Text: "notice"},
 }
 

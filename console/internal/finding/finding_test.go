@@ -154,8 +154,8 @@ func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
 	}{
 		{time.Minute, 4 * time.Minute, nil},
 		{time.Second, 6 * time.Second, nil},
-		{time.Minute, 5 * time.Minute, []string{"A consumer of “jobs” has held a message for 5m"}},
-		{12 * time.Hour, time.Hour, []string{"A consumer of “jobs” has held a message for 1h"}},
+		{time.Minute, 5 * time.Minute, []string{"A consumer of “jobs” has leased a message for 5m"}},
+		{12 * time.Hour, time.Hour, []string{"A consumer of “jobs” has leased a message for 1h"}},
 	} {
 		consumers := func(yield func(client.ConsumerInfo, error) bool) {
 			_ = yield(client.ConsumerInfo{Queue: "jobs"}, nil) && yield(client.ConsumerInfo{Queue: "jobs", Held: 1, HeldSince: start.Add(-c.held)}, nil)
@@ -204,7 +204,7 @@ func TestShortOutageOfANodeIsAFinding(t *testing.T) {
 	}
 }
 
-func TestABusyQueueIsNotHeldUpBeforeItsRatesAreKnown(t *testing.T) {
+func TestABusyQueueIsNotStalledBeforeItsRatesAreKnown(t *testing.T) {
 	busy := sampleOf(start, client.QueueInfo{Name: "orders", Ready: 9, Leased: 8, Consumers: 1}).Queues[0]
 	require.False(t, stands(busy))
 	busy.Rated = true
@@ -234,7 +234,7 @@ func TestAStuckConsumerIsFoundInAVhost(t *testing.T) {
 	s := &Sample{Queues: []status.Queue{{QueueInfo: &client.QueueInfo{Name: "vhost.shop.videos", Leased: 1}}}}
 	found := markStuck(s, []Finding{stuckConsumer(client.ConsumerInfo{}, s.Queues[0], time.Hour)})
 	require.Len(t, found, 1)
-	require.Contains(t, found[0].Title, "A consumer of “videos” in vhost “shop” has held")
+	require.Contains(t, found[0].Title, "A consumer of “videos” in vhost “shop” has leased")
 }
 
 func TestOnlyADelayQueueNeedsNoConsumer(t *testing.T) {
@@ -346,4 +346,5 @@ func TestSlowedQueuesHaveOneFindingForEachCause(t *testing.T) {
 	require.Equal(t, "Queue “a” and 999 others are paced, because failed and unacked messages fill the memory", all[0].Title)
 	require.Equal(t, "The length limit of queue “b” waits, because dead letters fill the memory", all[1].Title)
 	require.Equal(t, "paced", all[0].Badge(s.Queues[0]).Text)
+	require.Equal(t, status.Paced, s.Queues[0].State())
 }

@@ -56,12 +56,12 @@ func (f *Finding) adviseOn(q status.Queue, l api.QueueLimit) {
 
 // slowness returns the finding about a queue that delivers, but too slowly.
 func slowness(q status.Queue, s *Sample) []Finding {
-	failing := q.Retrying > q.Ready && q.State() == status.Works
+	failing := q.Retrying > q.Ready && (q.State() == status.Works || q.State() == status.Paced)
 	switch {
 	case (q.Out > 0 || failing) && q.In > q.Left && q.Backlog()-q.Scheduled >= growthMin &&
 		s.Grown(q.Name) >= min(max(growthSeconds*q.Left, growthMin), growthMax):
 		f := about(q, Notice, grows, q.Backlog())
-		f.Title, f.Aside = q.Title()+" grows", fmt.Sprintf("%s a second come in, and %s go out", words.Rate(q.In), words.Rate(q.Left))
+		f.Title, f.Aside = q.Title()+" grows", fmt.Sprintf("in %s/s, out %s/s", words.Rate(q.In), words.Rate(q.Left))
 		f.Remedy, f.Command = "Start more consumers, or let each handle more messages at once.", remedy.Ferry("consumer list", q.Name)
 		if failing {
 			f.Remedy, f.Command = "Its messages fail, and wait for a retry. Repair what the handlers need.", remedy.Ferry("explain", q.Name)

@@ -91,7 +91,7 @@ var (
 	missed     = kind{"missed", "subscriptions have missed messages"}
 	overflowed = kind{"overflowed", "full queues have pushed messages out"}
 	dead       = kind{"dead", "queues have dead letters"}
-	died       = kind{"died", "queues had messages that died"}
+	died       = kind{"died", "queues have had dead letters recently"}
 )
 
 // lostMessages returns the findings about messages that a queue did not get, or did not keep.
@@ -112,7 +112,7 @@ func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
 	}
 	if r := l.overflowed; r.count > 0 {
 		f := about(q, Lost, overflowed, r.count)
-		f.Title, f.Aside = name+" was full, and has pushed out "+words.Plural(r.count, "message"), "the last "+words.Ago(s.At.Sub(r.last))
+		f.Title, f.Aside = name+" was full, and has pushed out "+words.Plural(r.count, "message"), words.Last(s.At.Sub(r.last))
 		f.Detail, f.Command = "None of its limits drops messages now.", show
 		if dropping := slices.DeleteFunc(q.Limits(), func(l api.QueueLimit) bool { return l.Overflow == api.OverflowReject }); len(dropping) > 0 {
 			f.adviseOn(q, api.Fullest(dropping))
@@ -148,7 +148,7 @@ func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
 	}
 	f := about(q, Notice, died, 0)
 	f.badge = words.Count(r.count) + " died"
-	f.Title, f.Aside = "Messages of "+q.Title()+" have died", words.Count(r.count)+" lately, the last "+words.Ago(s.At.Sub(r.last))
+	f.Title, f.Aside = "Messages of "+q.Title()+" have died", words.Count(r.count)+" recently, "+words.Last(s.At.Sub(r.last))
 	f.Command = remedy.Ferry("dlq list", q.Name)
 	switch letters, seen := s.queue(q.DeadLetter); {
 	case q.DeadLetterTarget != "":
@@ -176,7 +176,7 @@ func (n *newestLetter) search(ctx context.Context, conn *client.Conn, queue stri
 	}
 	*n = newestLetter{due: now.Add(newestRest * time.Duration(seen) / newestMax)}
 	if last.Death != nil {
-		n.text = fmt.Sprintf("The last is %v: “%s”", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
+		n.text = fmt.Sprintf("The last one is %v: “%s”", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
 	}
 	return seen
 }

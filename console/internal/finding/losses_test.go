@@ -40,7 +40,7 @@ func TestQueuesWithManyNewDeadLettersAreReadInTurn(t *testing.T) {
 		last = s.Queues
 		found := map[string]string{}
 		for _, f := range finder.Find(ctx, conn, s) {
-			if strings.HasPrefix(f.Detail, "The last is") {
+			if strings.HasPrefix(f.Detail, "The last one is") {
 				found[f.Key] = f.Detail
 			}
 		}

@@ -34,7 +34,7 @@ func failingSchedule(i *client.ScheduleInfo, s *Sample) Finding {
 	f := Finding{Harm: Lost, Key: "schedule " + i.Target + " " + i.Name, Link: schedulesPage + "?target=" + url.QueryEscape(i.Target), Aside: "to " + s.title(i.Target), subject: words.Quote(i.Name)}
 	if i.Stopped {
 		f.kind, f.Title = scheduleStopped, "The schedule "+words.Quote(i.Name)+" is stopped, and publishes nothing"
-		f.Detail = "Its owner " + words.Quote(i.Owner) + " lacks the right manage or publish on " + s.title(i.Target) + "."
+		f.Detail = "Its owner " + words.Quote(i.Owner) + " lacks the right “manage” or “publish” on " + s.title(i.Target) + "."
 		f.Remedy, f.Command = "Give the rights back, or resume it as a user who has them.", remedy.Ferry("cron resume", i.Name).Flag("--to", i.Target)
 		return f
 	}

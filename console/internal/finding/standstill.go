@@ -35,7 +35,7 @@ var causes = []cause{
 		"Redrive dead letters, or raise --dlq-max-messages or --dlq-max-bytes of the queue.", "queue show"},
 }
 
-var otherCause = cause{reason: "other", plural: "queues are held up", command: "explain"}
+var otherCause = cause{reason: "other", plural: "queues are stalled", command: "explain"}
 
 // harmless are the reasons that end by themselves, hold no message back, or have findings of their own.
 var harmless = slices.Concat(targetFaults, []string{
@@ -46,7 +46,7 @@ var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainTenantsBusy, api.ExplainAbandoned, api.ExplainPaced, api.ExplainTopicRefuses,
 })
 
-const noLook = "Ask a user with the right look on this queue, who sees more."
+const noLook = "Ask a user with the right “look” on this queue, who sees more."
 
 // standstills returns the queues that deliver nothing, or less than they could. The cluster explains the
 // largest ones, and the counts of the others have to do. A queue with a stuck consumer needs no second finding
@@ -70,14 +70,14 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 			all = append(all, unexplained(*q, true)...)
 		default:
 			found := explained(ctx, conn, q)
-			q.HeldUp = len(found) > 0 && len(causesInCounts(*q)) == 0
+			q.Stalled = len(found) > 0 && len(causesInCounts(*q)) == 0
 			all = append(all, found...)
 		}
 	}
 	return all
 }
 
-// stands reports whether a queue may be held up. Until its rates are known, a queue with leased messages
+// stands reports whether a queue may be stalled. Until its rates are known, a queue with leased messages
 // counts as working, unless its counts show a cause. A half-open breaker is none: it may only wait for a message.
 func stands(q status.Queue) bool {
 	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
@@ -94,10 +94,10 @@ func causesInCounts(q status.Queue) []cause {
 }
 
 func standstill(q status.Queue, c cause, detail string) Finding {
-	f := about(q, Held, kind{c.reason, c.plural}, q.Backlog())
+	f := about(q, Stalled, kind{c.reason, c.plural}, q.Backlog())
 	f.Title = q.Title() + " delivers nothing, and has " + words.Plural(q.Backlog(), "message")
 	if q.Out > 0 {
-		f.Title = "A part of " + q.Title() + " is held up"
+		f.Title = "A part of " + q.Title() + " is stalled"
 	}
 	f.Aside, f.Detail, f.Remedy, f.Command = c.state.Text, detail, c.advice, remedy.Ferry(c.command, q.Name)
 	if c.reason == api.ExplainNoConsumer && q.MayBeDelayQueue() {
@@ -133,7 +133,7 @@ func explained(ctx context.Context, conn *client.Conn, q *status.Queue) []Findin
 	return []Finding{f}
 }
 
-// unexplained returns why a queue is held up, according to its counts.
+// unexplained returns why a queue is stalled, according to its counts.
 func unexplained(q status.Queue, mayLook bool) (all []Finding) {
 	for _, c := range causesInCounts(q) {
 		if !mayLook {

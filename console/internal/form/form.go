@@ -36,6 +36,7 @@ type Field struct {
 	Value       string
 	Placeholder string   // an example, or what an empty field means
 	Choices     []Option // of a Choice
+	Listed      []string // values that a Line offers; the user may type another
 	Rows        int      // of Lines
 	Required    bool
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // State is a state in a word or two.
@@ -39,8 +40,9 @@ var (
 	HasLetters     = State{"dead letters", Blocked}
 	Stuck          = State{"consumer stuck", Blocked}
 	Looping        = State{"requeue loop", Blocked}
-	HeldUp         = State{"held up", Notice}
+	Stalled        = State{"stalled", Notice}
 	PublishersWait = State{"publishers wait", Urgent}
+	Paced          = State{"paced", Blocked}
 	Stopped        = State{"stopped", Urgent}
 	Empty          = State{"empty", ""}
 	Works          = State{"works", Good}
@@ -64,11 +66,12 @@ type Queue struct {
 	Left    float32       // messages a second that leave in any way: also dead, expired or deleted
 	Rated   bool          // the rates are known, which takes two samples
 	Age     time.Duration // of the oldest ready message; 0 if there is none
-	Stuck   bool          // a consumer has held one of its messages for long
+	Stuck   bool          // a consumer has leased one of its messages for long
 	Looping bool          // its messages keep returning without backoff
-	HeldUp  bool          // it delivers nothing, for a reason that its counts do not show
+	Stalled bool          // it delivers nothing, for a reason that its counts do not show
 
 	PublishersWait bool // the leader reports it as a held queue
+	Paced          bool // the leader slows its deliveries down
 }
 
 // Find returns the queue with a name in a list that is sorted by name, or nil.
@@ -97,6 +100,11 @@ func (q Queue) MayBeDelayQueue() bool { return q.delaySigns().Possible() }
 func (q Queue) delaySigns() delayqueue.Signs {
 	return delayqueue.Signs{ForwardsExpired: q.Settings.ExpiredDead && !q.KeepsLetters(), TTL: q.Settings.TTL,
 		Consumers: q.Consumers, Delivered: q.Delivered, Taken: q.Taken, Acked: q.Acked, Expired: q.Expired}
+}
+
+// Refuses reports whether it has reached a limit at which it refuses publishes.
+func (q Queue) Refuses() bool {
+	return slices.ContainsFunc(q.Limits(), func(l client.QueueLimit) bool { return l.Overflow == api.OverflowReject && l.Used >= l.Max })
 }
 
 // Title returns its name for a sentence, safe to show.
@@ -147,10 +155,12 @@ func (q Queue) State() State {
 		return Stuck
 	case q.PublishersWait:
 		return PublishersWait
+	case q.Paced:
+		return Paced
 	case q.Breaker.State == client.BreakerHalfOpen && q.Backlog() > 0: // it can last for ever, so it must hide no other cause
 		return HalfOpen
-	case q.HeldUp && q.Ready+q.Parked > 0:
-		return HeldUp
+	case q.Stalled && q.Ready+q.Parked > 0:
+		return Stalled
 	case q.Backlog() == 0:
 		return Empty
 	}

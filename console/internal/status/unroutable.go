@@ -27,6 +27,15 @@ const DefaultExchange = "amq.default"
 // ByDefault reports whether the messages were sent to DefaultExchange.
 func (u Unroutable) ByDefault() bool { return vhost.Original(u.Name, nil) == DefaultExchange }
 
+// Keys returns the latest routing keys of all its senders, sorted.
+func (u Unroutable) Keys() (keys []string) {
+	for _, sender := range u.Senders {
+		keys = append(keys, sender.Keys...)
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
 // UnroutableOf returns the recent unroutable messages among drops, by name. It leaves out Celery's events and
 // commands, which often have no listener.
 func UnroutableOf(drops []client.DropInfo, now time.Time) (all []Unroutable) {

@@ -56,10 +56,13 @@ func About(d time.Duration) string {
 // Ago returns how long ago something happened.
 func Ago(d time.Duration) string {
 	if d < time.Second {
-		return "just now"
+		return "a moment ago"
 	}
 	return About(d) + " ago"
 }
+
+// Last returns how long ago the last of some events happened, for the end of a line.
+func Last(d time.Duration) string { return "the last one " + Ago(d) }
 
 // Name returns a name for a line or a row. A long one loses its middle, because names with a common
 // prefix differ at the end.

@@ -28,7 +28,7 @@ const (
 const MoveTaskLabel = "sqs.move."
 
 // CopiesWarning is shown with a Cause that is Copied.
-const CopiesWarning = "Other queues got copies of these letters. Return those of only one queue, or the work is done twice."
+const CopiesWarning = "Other queues got copies of these letters. Redrive those of only one queue, or the work is done twice."
 
 // ShortenedWarning is shown with a Cause that is Shortened.
 const ShortenedWarning = "Some of these errors were shortened, because the failed messages of all queues took too much memory. " +
