@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,6 +58,7 @@ func (a *app) dev() *cobra.Command {
 	flags.StringVar(&f.logLevel, "log-level", "error", "debug, info, warn or error")
 	flags.StringVar(&f.logStore, "log-store", config.LogStoreWAL, "store of the Raft log: wal or boltdb")
 	flags.StringVar(&f.definitions, "definitions", "", "`file` of definitions, ours or RabbitMQ's, to apply at the start; --log-level warn shows notes on it")
+	c.PersistentPreRunE = outliveReaders
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runDev(cmd.Context(), f, flags) }
 	return c
 }
@@ -107,7 +109,7 @@ func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (er
 	} else {
 		err = a.devBanner(settings, nodes.nodes[0].ConsoleURL(), dir, f.data == "", time.Since(began))
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, syscall.EPIPE) { // the nodes are of use without a reader
 		return err
 	}
 	select {
@@ -115,8 +117,8 @@ func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (er
 		// The last nodes log that the first ones are gone, which is expected.
 		// Errors of the nodes are returned by stop.
 		log.mute()
-		_, err := fmt.Fprintln(a.Out, "\nstopping")
-		return err
+		fmt.Fprintln(a.Out, "\nstopping")
+		return nil
 	case <-nodes.ended:
 		return nil // stop returns the reason
 	}

@@ -438,3 +438,60 @@ func TestLaterWorkersGetJobs(t *testing.T) {
 	}
 	require.Len(t, ids, 24)
 }
+
+// closedPipe returns a pipe whose reader has gone.
+func closedPipe(t *testing.T) *os.File {
+	t.Helper()
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	require.NoError(t, r.Close())
+	t.Cleanup(func() { w.Close() })
+	return w
+}
+
+func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
+	t.Parallel()
+	o := newOneNode(t)
+	cmd := exec.CommandContext(t.Context(), itself, o.args...)
+	cmd.Stderr = closedPipe(t)
+	require.NoError(t, cmd.Start())
+	awaitReady(t, o.http)
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, cmd.Wait())
+}
+
+func TestDevOutlivesTheReaderOfItsOutput(t *testing.T) {
+	t.Parallel()
+	tmp, log := t.TempDir(), filepath.Join(t.TempDir(), "log")
+	start := func(out, errs io.Writer) *exec.Cmd {
+		cmd := exec.CommandContext(t.Context(), itself, "dev", "--port", "0", "--log-level", "info")
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "TMPDIR="+tmp), out, errs
+		require.NoError(t, cmd.Start())
+		return cmd
+	}
+	for closed, ready := range map[string]string{"stdout": "ready for clients", "stderr": "ferry://"} {
+		kept, err := os.Create(log)
+		require.NoError(t, err)
+		defer kept.Close()
+		out, errs := closedPipe(t), kept
+		if closed == "stderr" {
+			out, errs = errs, out
+		}
+		cmd, ended := start(out, errs), make(chan error, 1)
+		go func() { ended <- cmd.Wait() }()
+		require.Eventually(t, func() bool {
+			text, _ := os.ReadFile(log)
+			return len(ended) > 0 || bytes.Count(text, []byte(ready)) >= devNodes || (closed == "stderr" && bytes.Contains(text, []byte(ready)))
+		}, time.Minute, 50*time.Millisecond, closed)
+		select {
+		case err := <-ended:
+			t.Fatalf("with a closed %s, it ended by itself: %v", closed, err)
+		case <-time.After(2 * time.Second): // for the banner
+		}
+		require.NoError(t, cmd.Process.Signal(os.Interrupt))
+		require.NoError(t, <-ended, closed)
+		left, err := os.ReadDir(tmp)
+		require.NoError(t, err)
+		require.Empty(t, left, closed)
+	}
+}

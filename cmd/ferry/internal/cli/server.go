@@ -31,6 +31,7 @@ func (a *app) server() *cobra.Command {
 			"  ferry server --bootstrap-expect 3 --join 10.0.0.2:7701,10.0.0.3:7701 \\\n" +
 			"    --listen 10.0.0.1:7700 --gossip 10.0.0.1:7701 --secure secure/n1",
 	}
+	c.PersistentPreRunE = outliveReaders
 	c.Flags().SortFlags = false
 	c.SetUsageFunc(serverUsage)
 	flags := config.Register(c.Flags())

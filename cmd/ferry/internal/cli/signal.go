@@ -6,6 +6,8 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
 )
 
@@ -40,8 +42,15 @@ func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // surviveBrokenPipes makes a write to a closed pipe return an error. Otherwise it
-// would end the process and leave its commands running.
+// would end the process in silence, before it has stopped its commands or nodes.
 func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
+// outliveReaders is the first step of a command that runs nodes, which go on when nobody reads their output.
+// It comes before the first step of all commands, which may print a note.
+func outliveReaders(c *cobra.Command, args []string) error {
+	surviveBrokenPipes()
+	return c.Root().PersistentPreRunE(c, args)
+}
 
 // dump ends the process like an unhandled SIGQUIT, with the stacks of all
 // goroutines.
