@@ -31,7 +31,8 @@ var (
 	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate, durability, hashHeader, hashProperty}
 
 	routingKey  = &field{name: "key", max: api.MaxBindingKeyBytes}
-	routeParams = slices.Concat(fields{routingKey}, messageParams)
+	mandatory   = boolean("mandatory") // true unless it is given
+	routeParams = slices.Concat(fields{routingKey, mandatory}, messageParams)
 
 	// A binding is named by parameters, because a DELETE has no body.
 	destination   = checked(text("destination"), client.CheckName)
@@ -101,6 +102,9 @@ func publishToExchange(c *call) error {
 		return err
 	}
 	r, err := c.conn.Route(c.Context(), client.Route{Exchange: c.exchange, Keys: []string{c.text(routingKey)}, Message: m})
+	if errors.Is(err, client.ErrUnroutable) && c.has(mandatory) && !c.is(mandatory) {
+		return c.answer(http.StatusOK, routed{view.Routed{Exchange: c.exchange}, warned{unroutable}})
+	}
 	if err != nil {
 		return err
 	}
@@ -116,6 +120,8 @@ type routed struct {
 	view.Routed
 	warned
 }
+
+const unroutable = "the message reached no queue: no binding of the exchange matches it"
 
 const ignoredDedupID = "the deduplication ID was ignored: no queue of the exchange has dedup_window_ms or unique jobs"
 

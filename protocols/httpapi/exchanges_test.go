@@ -50,3 +50,16 @@ func TestBindingsAreListedInPagesAndRemovedAsTheyAreListed(t *testing.T) {
 	c.want(204, remove)
 	c.want(404, remove)
 }
+
+func TestPublishThatIsNotMandatorySucceedsWhenNobodyListens(t *testing.T) {
+	t.Parallel()
+	c := caller{T: t, node: doortest.Start(t)}
+	const publish = "POST exchanges/amq.direct/messages?key=paid&mandatory="
+	c.want(409, publish+"true", "1").has("error.code", "unroutable")
+	c.want(200, publish+"false", "2").has("queues", 0, "id", nil, "warning", "the message reached no queue: no binding of the exchange matches it")
+	c.want(404, "POST exchanges/missing/messages?mandatory=false", "3")
+	c.want(201, "PUT queues/q")
+	c.want(204, "PUT exchanges/amq.direct/bindings?destination=q&key=paid")
+	c.want(200, publish+"false", "4").has("queues", 1, "warning", nil)
+	c.want(200, "POST queues/q/take?max=5").has("messages.0.body", "4", "messages.1", nil)
+}

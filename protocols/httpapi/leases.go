@@ -178,7 +178,7 @@ func commit(c *call) error {
 		out[i].Receipt = view.ReceiptOf(exchange, r)
 		switch {
 		case r.Unroutable:
-			out[i].Warning = "the message reached no queue: no binding of the exchange matches it"
+			out[i].Warning = unroutable
 		case all[i].DedupID != "" && !checkedExchanges[exchange]: // one warning for each exchange
 			checkedExchanges[exchange] = true
 			if c.ignoresDedupIDs(exchange) {

@@ -310,6 +310,7 @@ paths:
       summary: Publish the body of the request to the queues that its key or headers lead to
       parameters:
         - &key {name: key, in: query, schema: {type: string, maxLength: 255}, description: The routing key.}
+        - {name: mandatory, in: query, schema: {type: boolean, default: true}, description: "Whether a message that matches no binding fails with 409 unroutable. With false, it is dropped, and the answer is 200 with a warning."}
         - *delay_ms_parameter
         - *deliver_at_parameter
         - *ttl_ms_parameter
@@ -882,9 +883,9 @@ components:
         next: {type: string, description: The parameter after for the next page.}
     Routed:
       type: object
-      required: [id, exchange, queues]
+      required: [exchange, queues]
       properties:
-        id: *string
+        id: {type: string, description: "Missing only with mandatory=false, if the message reached no queue."}
         exchange: *string
         queues: {type: integer, description: The queues that got the message.}
         warning: *warning

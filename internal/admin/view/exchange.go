@@ -108,7 +108,7 @@ func AsStored(b client.Binding, list func(client.BindingFilter) iter.Seq2[client
 
 // Routed is the JSON of a message that an exchange has passed to queues.
 type Routed struct {
-	ID       string `json:"id"`
+	ID       string `json:"id,omitempty"` // missing if it reached no queue
 	Exchange string `json:"exchange"`
 	Queues   int    `json:"queues"` // that got it
 }
