@@ -2,6 +2,7 @@ package amqp_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -219,4 +220,35 @@ func TestPassingOnARequestNeedsNoRightOnItsReplyQueue(t *testing.T) {
 	require.NoError(t, second(worker.Route(ctx, client.Route{Keys: []string{"q"}, Message: request})))
 	require.Empty(t, amqptest.Receive(t, got).ReplyQueue+amqptest.Receive(t, got).ReplyQueue)
 	require.ErrorIs(t, second(worker.Route(ctx, client.Route{Keys: []string{"q"}, ReplyQueue: "answers"})), client.ErrDenied)
+}
+
+func TestFirstRefusalForAServerNamedQueueNamesAllMissingRights(t *testing.T) {
+	t.Parallel()
+	n := amqptest.StartSecure(t)
+	listen := func(grants ...string) error {
+		conn := n.DialAs("app", n.AddUser(userWith("app", grants)), "")
+		defer conn.Close()
+		ch := amqptest.Channel(t, conn)
+		q, err := ch.QueueDeclare("", false, true, true, false, nil)
+		if err == nil {
+			err = ch.QueueBind(q.Name, "", "amq.fanout", false, nil)
+		}
+		if err == nil {
+			_, err = ch.Consume(q.Name, "", true, false, false, false, nil)
+		}
+		return err
+	}
+	const own, source = " amq.gen-USER.*", "consume amq.fanout"
+	for want, grants := range map[string][]string{
+		`lacks the rights manage, publish and consume on "amq.gen-app.*"`:                   {source},
+		`lacks the rights manage and consume on "amq.gen-app.*"`:                            {source, "publish" + own},
+		`lacks the rights publish and consume on "amq.gen-app.*"`:                           {source, "manage" + own},
+		`lacks the right consume on "amq.gen-app.*", and the right consume on "amq.fanout"`: {"manage" + own, "publish" + own},
+		`user app lacks the right consume on "amq.fanout"`:                                  {"manage" + own, "publish" + own, "consume" + own},
+	} {
+		err, _ := errors.AsType[*amqp.Error](listen(grants...))
+		amqptest.RequireError(t, err, amqp.AccessRefused, "ACCESS_REFUSED - access to ")
+		assert.Contains(t, err.Reason, want)
+	}
+	require.NoError(t, listen(source, "manage"+own, "publish"+own, "consume"+own))
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -45,9 +46,15 @@ func (c *Channel) changeBinding(ctx context.Context, r request, change func(cont
 	}
 	b := client.Binding{Source: from.Native, Destination: to.Native, ToExchange: to.Kind == declaration.KindExchange, Key: r.key, Arguments: r.arguments}
 	err = channel.WhileDetached(ctx, func() error { return change(ctx, b) })
+	if refusal := c.serverNamedRefusal(err, to, access.Bind, from.Native); refusal != nil {
+		return refusal
+	}
 	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrDenied) {
 		// The error does not say which end it means. The source is at fault if it cannot even be read.
-		if _, sourceErr := c.link.Client.Exchange(ctx, from.Native); sourceErr != nil {
+		switch _, sourceErr := c.link.Client.Exchange(ctx, from.Native); {
+		case errors.Is(sourceErr, client.ErrDenied) && errors.Is(err, client.ErrDenied):
+			return c.errorAbout(from, err) // only err names the right
+		case sourceErr != nil:
 			return c.errorAbout(from, sourceErr)
 		}
 	}
