@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -34,6 +35,26 @@ func (x exchangeRig) ok(lines ...string) (out string) {
 		out = x.run(ExitOK, line).out
 	}
 	return out
+}
+
+func TestExampleUsersOfTheManualHaveTheRightsThatTheyNeed(t *testing.T) {
+	t.Parallel()
+	x, credentials := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "user.cred")
+	example := func(page, command string) string {
+		text, err := os.ReadFile("../../../../docs/operations/" + page)
+		require.NoError(t, err)
+		line := regexp.MustCompile(command + ".*").Find(text)
+		require.NotNil(t, line, command)
+		return strings.ReplaceAll(string(line), "'", "")
+	}
+	as := " --credentials " + credentials
+	x.ok(example("compose.md", "user add shop")+" --out "+credentials, "queue create orders"+as, "publish orders chairs"+as)
+	require.Contains(t, x.ok("message browse orders --body"+as), "chairs")
+
+	credentials = filepath.Join(t.TempDir(), "billing.cred")
+	x.ok("exchange create events", "user add billing --out "+credentials, example("access.md", "user grant billing --manage 'amq.gen"))
+	as = " --credentials " + credentials
+	x.ok("queue create amq.gen-billing.x"+as, "exchange bind events amq.gen-billing.x"+as, "consume amq.gen-billing.x --idle 10ms"+as)
 }
 
 func TestExchangeCommands(t *testing.T) {
