@@ -43,6 +43,7 @@ const (
 // design shows a design. The needs are in the address, so that it can be sent to a colleague.
 func (c *caller) design(r *http.Request) (view, error) {
 	values, needs := r.URL.Query(), design.Defaults()
+	needs.Throughput = design.AssumedThroughput
 	d := designData{Queue: cmp.Or(values.Get("queue"), "jobs")}
 	if len(values) == 0 {
 		values.Set("rate", exampleRate)
@@ -62,7 +63,10 @@ func (c *caller) design(r *http.Request) (view, error) {
 		if answers[f.Name] {
 			continue
 		}
-		d.Fields = append(d.Fields, designField{f.Name, f.Usage, cmp.Or(text, f.Value.String())})
+		if f.Name != "throughput" { // it stays empty until the user has measured one
+			text = cmp.Or(text, f.Value.String())
+		}
+		d.Fields = append(d.Fields, designField{f.Name, f.Usage, text})
 	}
 	given := map[string]string{}
 	for _, f := range needs.Answers.Fields() {
@@ -72,7 +76,7 @@ func (c *caller) design(r *http.Request) (view, error) {
 		d.Questions = append(d.Questions, designQuestion{q, given[q.Name]})
 	}
 	if len(d.Problems) == 0 {
-		s, err := design.Choose(d.Queue, needs)
+		s, err := design.Plan(d.Queue, needs)
 		if err != nil {
 			d.Problems = strings.Split(withoutQuotes(err), "\n")
 		} else {

@@ -5,6 +5,6 @@
 // It only calculates: it reads no files and connects to nothing. `ferry design` and the
 // console show its results.
 //
-// Start with Needs and Choose, then Setup.Forecast. Questions and Patterns are the decision
+// Start with Needs and Plan, then Setup.Forecast. Questions and Patterns are the decision
 // table of `ferry choose`.
 package design

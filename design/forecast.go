@@ -56,6 +56,7 @@ const (
 	WarnShards     = "shards"     // one shard is not enough
 	WarnDurability = "durability" // a memory queue does not keep what the answers ask for
 	WarnSize       = "size"       // messages above 1 MiB delay their shard
+	WarnNearLimit  = "near_limit" // the peak is so near a limit that the cluster warns; only for a setup of Plan
 )
 
 // Sizes in a node, as in docs/operations/storage.md.
@@ -91,7 +92,7 @@ func (s *Setup) Forecast() Forecast {
 	if messages == 0 {
 		messages = float64(f.Backlog.Most)
 	}
-	dead := min(float64(s.Settings.DLQMessages), n.Rate*n.Rejected*deadFor.Seconds())
+	dead := min(float64(s.Settings.DLQMessages), n.deadLetters()*s.reserve())
 	each, failed := float64(waitingBytes), dead
 	if n.DownstreamAway > 0 && !s.Settings.Breaker {
 		each, failed = retryBytes, dead+messages
@@ -172,12 +173,17 @@ func (s *Setup) groupTime(n *Needs) float64 {
 	if s.Settings.GroupFailure == client.GroupSkip {
 		return occupied
 	}
+	return occupied + s.retryTime(n)
+}
+
+// retryTime returns for how many seconds a message waits for its retries on average.
+func (s *Setup) retryTime(n *Needs) (waits float64) {
 	share := n.Failures
 	for failures := 1; failures < failureLimit(s.Settings) && share > 1e-6; failures++ {
-		occupied += share * (retryDelay(s.Settings.Retry, failures) + shortestDelay(s.Settings.Retry, failures)).Seconds() / 2
+		waits += share * (retryDelay(s.Settings.Retry, failures) + shortestDelay(s.Settings.Retry, failures)).Seconds() / 2
 		share *= n.Failures
 	}
-	return occupied
+	return waits
 }
 
 func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
@@ -217,14 +223,13 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	warn(f.Memory > n.Memory, WarnMemory, "each node needs about %s of memory for a full queue, and has %s", bytesize.Bytes(f.Memory).Rounded(), bytesize.Bytes(n.Memory).Rounded())
 	ids := n.published(set.Dedup)
 	warn(set.Dedup > 0 && ids > float64(set.DedupCapacity), WarnDedup, "%s messages are published within the deduplication window of %s, and it has %s IDs (at most %s): more are refused. A window of %s would do",
-		Number(ids), durationText(set.Dedup), Number(float64(set.DedupCapacity)), Number(client.MaxDedupCapacity), About(seconds(float64(set.DedupCapacity)/n.highest())))
-	possible := n.Throughput * min(1, 1024/float64(n.Size))
-	disk := ""
-	if n.Throughput == publishedThroughput {
-		disk = " on " + publishedDisk
+		Number(ids), durationText(set.Dedup), Number(float64(set.DedupCapacity)), Number(client.MaxDedupCapacity), About(s.dedupWindowThatFits(n)))
+	if s.planned {
+		s.warnNearLimits(warn, n, f)
 	}
+	possible := n.Throughput * min(1, 1024/float64(n.Size))
 	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s%s. Measure yours with `ferry bench --workload e2e --size %d`",
-		Number(n.highest()), Number(possible), disk, n.Size)
+		Number(n.highest()), Number(possible), n.throughputSource(), n.Size)
 	s.warnShards(warn, n, possible)
 	warn(n.Size > api.MaxMessageBytes, WarnSize, "a message of %s delays all queues of its shard while it is replicated, and --message-max must allow it. Give the queue a shard of its own", sizeText(n.Size))
 	memory := set.Durability == client.DurabilityMemory

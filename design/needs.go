@@ -56,15 +56,13 @@ func Defaults() Needs {
 	return Needs{
 		Size: 1024, Failures: 0.01, Rejected: 0.001,
 		ConsumersAway: time.Hour, DownstreamAway: 30 * time.Minute, WaitP99: time.Second, Drain: 2 * time.Hour,
-		Nodes: 3, Memory: 16 << 30, Throughput: publishedThroughput, Answers: DefaultAnswers(),
+		Nodes: 3, Memory: 16 << 30, Throughput: localThroughput, Answers: DefaultAnswers(),
 	}
 }
 
-// publishedThroughput was measured for three nodes on one machine. It is the released default of --throughput.
-const publishedThroughput = 66_600
-
-// publishedDisk describes the disk of that machine. A cloud's network disks are slower.
-const publishedDisk = "a local disk that syncs in under 1 ms"
+// localThroughput was measured for three nodes on one machine. It is the released value of Defaults and of
+// --throughput, but the command and the console replace it by AssumedThroughput.
+const localThroughput = 66_600
 
 // Bounds of needs.
 const (
@@ -224,8 +222,8 @@ func (n *Needs) Fields() []Field {
 		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
 		{"nodes", "nodes of the cluster, or of the queue's shard", count(&n.Nodes)},
 		{"memory", "memory of each node", size(&n.Memory)},
-		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; the default holds for " + publishedDisk +
-			", and is several times too much for AMQP in three zones", number(&n.Throughput)},
+		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; unless you give it, warnings assume " +
+			Number(AssumedThroughput) + ", the figure for AMQP in three zones", number(&n.Throughput)},
 	}
 	return append(all, n.Answers.Fields()...)
 }

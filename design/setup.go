@@ -13,7 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Setup is a queue with its consumers. Choose returns one. Its fields may be changed before
+// Setup is a queue with its consumers. Plan and Choose return one. Its fields may be changed before
 // Forecast is called, to see what other settings would lead to.
 type Setup struct {
 	Queue       string
@@ -27,6 +27,8 @@ type Setup struct {
 	AMQPName string // of the queue in its vhost; it is needed only if Queue ends with a hash
 
 	DispatchQuota api.Rate // a dispatch rate per minute or hour, in place of that in Settings
+
+	planned bool // Plan has made it
 }
 
 // Reason says why a value was chosen. Name is the flag of the value.
@@ -66,7 +68,8 @@ const (
 	breakerShare  = 0.6 // of failures; with more, a breaker cannot tell them from an outage
 )
 
-// Choose returns the settings and the number of handlers that a queue needs.
+// Choose returns the settings and the number of handlers that a queue needs. The settings are the same in
+// every release, so a program can pass them to CreateQueue at each start. For a new queue, prefer Plan.
 func Choose(queue string, n Needs) (*Setup, error) {
 	s := &Setup{Queue: queue, Needs: n}
 	if err := errors.Join(s.nameMistake(), n.Validate()); err != nil {
@@ -198,17 +201,30 @@ func (s *Setup) chooseLimits(n *Needs) {
 	set.MaxBytes = roundBytes(float64(set.MaxMessages) * float64(n.Size))
 	s.because("max-bytes", "that many messages of %s", sizeText(n.Size))
 
-	dead := n.Rate * n.Rejected * deadFor.Seconds()
-	set.DLQMessages = uint64(max(limitMin, math.Pow10(int(math.Ceil(math.Log10(max(1, dead)))))))
+	dead := n.deadLetters()
+	set.DLQMessages = deadLetterLimit(dead)
 	s.because("dlq-max-messages", "%s dead letters in %d days, if %s of the messages can never succeed", Number(dead), deadFor/(24*time.Hour), shareText(n.Rejected))
 
 	if n.DedupWindow > 0 {
 		set.Dedup = n.DedupWindow
 		ids := n.published(n.DedupWindow)
-		set.DedupCapacity = int(min(max(limitMin, roundUp(ids*dedupMargin, 1)), client.MaxDedupCapacity))
+		set.DedupCapacity = dedupCapacity(ids * dedupMargin)
 		s.because("dedup-window", "a producer may publish a message again for so long")
 		s.because("dedup-capacity", "%s messages are published in that time at most", Number(ids))
 	}
+}
+
+// deadLetters returns how many dead letters gather until an operator handles them.
+func (n *Needs) deadLetters() float64 { return n.Rate * n.Rejected * deadFor.Seconds() }
+
+// deadLetterLimit rounds a number of dead letters up to a power of ten.
+func deadLetterLimit(letters float64) uint64 {
+	return uint64(max(limitMin, math.Pow10(int(math.Ceil(math.Log10(max(1, letters)))))))
+}
+
+// dedupCapacity rounds a number of IDs up to one digit, as far as a queue allows.
+func dedupCapacity(ids float64) int {
+	return int(min(max(limitMin, roundUp(ids, 1)), client.MaxDedupCapacity))
 }
 
 func (n *Needs) peakText() string {

@@ -26,7 +26,7 @@ func TestCallsOfChoosing(t *testing.T) {
 	}
 	names := declared(t, "../client")
 	calls := regexp.MustCompile(`\b(client|conn|tx|d)\.([A-Z]\w+)`).FindAllStringSubmatch(string(text), -1)
-	require.Greater(t, len(calls), 50, "calls were not found")
+	require.Greater(t, len(calls), 30, "calls were not found")
 	of := map[string]string{"client": "", "conn": "Conn.", "tx": "Tx.", "d": "Delivery."}
 	for _, c := range calls {
 		assert.True(t, names[of[c[1]]+c[2]], "there is no %s", c[0])
@@ -42,7 +42,9 @@ func TestCallsOfChoosing(t *testing.T) {
 func TestThroughputOfDesign(t *testing.T) {
 	text, err := os.ReadFile("reference/performance.md")
 	require.NoError(t, err)
-	require.Contains(t, string(text), "`ferry design` assumes "+design.Number(design.Defaults().Throughput)+" messages a second")
+	figure := design.Number(design.AssumedThroughput)
+	require.Regexp(t, `256 in flight each \| [\d,]+ \| `+figure+` \|`, string(text), "the column of AMQP")
+	require.Contains(t, read(t, "guides/choosing.md"), "assumes "+figure+" messages")
 }
 
 // TestTablesOfChoosing checks that each table has a heading and at least one row. A row

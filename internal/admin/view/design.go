@@ -17,6 +17,7 @@ type Design struct {
 	Patterns    []Pattern       `json:"patterns"`
 	Busy        float64         `json:"busy"`             // share of the time in which the handlers work
 	Capacity    float64         `json:"capacity_per_s"`   // messages
+	Throughput  float64         `json:"throughput_per_s"` // messages of 1 KiB that a shard is taken to carry
 	Wait        *Wait           `json:"wait,omitempty"`   // missing if it grows for ever
 	Outage      int64           `json:"outage_ms"`        // of the backlog
 	Most        uint64          `json:"backlog_messages"` // at most
@@ -39,7 +40,7 @@ func DesignOf(s *design.Setup, f *design.Forecast, choices []Choice) Design {
 	v := Design{
 		Queue: s.Queue, Processes: s.Processes, Concurrency: s.Concurrency, Prefetch: s.Prefetch,
 		Choices: choices, Patterns: PatternsOf(s.Needs.Patterns()),
-		Busy: f.Busy, Capacity: f.Capacity, Wait: WaitOf(f.Wait), Outage: f.Backlog.Outage.Milliseconds(), Most: f.Backlog.Most,
+		Busy: f.Busy, Capacity: f.Capacity, Throughput: s.Needs.Throughput, Wait: WaitOf(f.Wait), Outage: f.Backlog.Outage.Milliseconds(), Most: f.Backlog.Most,
 		Memory: f.Memory, Disk: f.Disk, Network: f.Network, Warnings: []DesignWarning{}, Commands: s.Commands(), Program: s.Program(),
 		DiskWrites: f.DiskWrites, Traffic: ZoneTraffic{volumeOf(f.Traffic.Spread), volumeOf(f.Traffic.AtLeader), volumeOf(f.Traffic.Subscription)},
 	}

@@ -84,6 +84,9 @@ func (a *app) design() *cobra.Command {
 				return usagef("--%s: %w", f.Name, err)
 			}
 		}
+		if !flags.Changed("throughput") {
+			needs.Throughput = design.AssumedThroughput
+		}
 		s, err := o.choose(queue, needs, change)
 		if err != nil {
 			return err
@@ -105,7 +108,7 @@ func (o *designFlags) choose(queue string, needs design.Needs, given settings.Ch
 	if err != nil {
 		return nil, err
 	}
-	s, err := design.Choose(queue, needs)
+	s, err := design.Plan(queue, needs)
 	if err != nil {
 		return nil, usageError{err}
 	}
@@ -186,6 +189,7 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	err := fields(a.Out,
 		"Handlers", fmt.Sprintf("%d: %d processes with %d each, and a prefetch of %d", s.Processes*s.Concurrency, s.Processes, s.Concurrency, s.Prefetch),
 		"Busy", busyText(f),
+		"Throughput", s.ThroughputText(),
 		"Wait", wait,
 		"Backlog", fmt.Sprintf("%s messages after an outage of %s, %s", design.Number(float64(f.Backlog.Most)), design.About(f.Backlog.Outage), gone),
 		"Each node", fmt.Sprintf("%s of memory, %s of disk", bytesText(f.Memory), bytesText(f.Disk)),
@@ -211,10 +215,6 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	}
 	if err := table(a.Out, []string{"NEED", "USE"}, rows); err != nil {
 		return err
-	}
-	if !flags.Changed("throughput") {
-		fmt.Fprintf(a.Out, "\nThis assumes that a shard handles %s messages a second, which needs the Go client and a fast local disk.\n"+
-			"That is several times too much for AMQP in three zones. Measure your cluster, and set --throughput.\n", design.Number(s.Needs.Throughput))
 	}
 	for _, w := range f.Warnings {
 		fmt.Fprintf(a.Out, "\n%s %s.\n", a.color("33")("Warning:"), w.Text)

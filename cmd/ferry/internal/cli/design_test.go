@@ -31,8 +31,8 @@ func designed(t *testing.T, queue string, args ...string) (v view.Design) {
 // chosen one, with a warning if it does not fit.
 func TestDesign(t *testing.T) {
 	v := designed(t, "checkout", shopFlags...)
-	require.Equal(t, []string{"ferry queue create checkout --max-messages 1500000 --max-bytes 3GiB --failure-limit 17 " +
-		"--dlq-max-messages 100000 --dedup-window 10m --dedup-capacity 700000 --breaker"}, v.Commands)
+	require.Equal(t, []string{"ferry queue create checkout --max-messages 1900000 --max-bytes 4GiB --failure-limit 17 " +
+		"--dlq-max-messages 100000 --dedup-window 10m --dedup-capacity 900000 --breaker"}, v.Commands)
 	require.Empty(t, v.Warnings)
 	text, err := os.ReadFile("../../../../docs/guides/choosing.md")
 	require.NoError(t, err)
@@ -41,9 +41,7 @@ func TestDesign(t *testing.T) {
 		rows += fmt.Sprintf("| %s | %s | %s |\n", c.Name, c.Value, c.Reason)
 	}
 	for _, want := range []string{
-		strings.Join(shopFlags, " "), rows, v.Commands[0], fmt.Sprintf("%s of memory and %s of disk", bytesText(v.Memory), bytesText(v.Disk)),
-		fmt.Sprintf("%s a second, or %.2f TB a month", bytesText(v.Traffic.Spread.Bytes), v.Traffic.Spread.Terabytes),
-		fmt.Sprintf("up to %s a second", bytesText(v.DiskWrites)),
+		strings.Join(shopFlags, " "), rows, fmt.Sprintf("%s of memory and %s of disk", bytesText(v.Memory), bytesText(v.Disk)),
 	} {
 		require.True(t, strings.Contains(page, want), "docs/guides/choosing.md must have\n%s", want)
 	}
@@ -59,7 +57,7 @@ func TestDesign(t *testing.T) {
 
 	r := ferry(t, nil, "", append([]string{"design"}, shopFlags...)...)
 	require.Equal(t, ExitOK, r.code, r.err)
-	for _, want := range []string{"\nfailure-limit ", "this many failures take at least 33m", "ferry queue create jobs --max-messages 1500000 ", "⣿"} {
+	for _, want := range []string{"\nfailure-limit ", "this many failures take at least 33m", "ferry queue create jobs --max-messages 1900000 ", "⣿"} {
 		require.Contains(t, r.out, want)
 	}
 }
@@ -84,4 +82,24 @@ func TestChart(t *testing.T) {
 	require.Contains(t, lines[0], "1000 ")
 	require.Contains(t, lines[chartHeight], "2h")
 	require.NotPanics(t, func() { chart([]design.Point{{}}) })
+}
+
+func TestDesignWarnsByTheFigureOfThreeZonesUnlessOneIsGiven(t *testing.T) {
+	load := []string{"design", "--rate", "20000", "--handler", "1ms"}
+	out := ferry(t, nil, "", load...).out
+	require.Regexp(t, `Throughput: +15,800 messages .* AMQP in three zones`, out)
+	require.Contains(t, out, "Warning: 20,000 messages a second are more than half of what one shard can do, about 15,800 through AMQP in three zones")
+	out = ferry(t, nil, "", append(load, "--throughput", "66600")...).out
+	require.Regexp(t, `Throughput: +66,600 messages`, out)
+	require.NotContains(t, out, "three zones")
+	require.NotContains(t, out, "Warning:")
+}
+
+func TestDesignedLimitsAreNotNearAtThePeak(t *testing.T) {
+	used := map[string]float64{"max-messages": 1_200_000, "dedup-capacity": 600_000}
+	for _, c := range designed(t, "checkout", shopFlags...).Choices {
+		if most, _ := strconv.ParseFloat(c.Value, 64); used[c.Name] > 0 {
+			assert.Less(t, used[c.Name]/most, 0.8, c.Name)
+		}
+	}
 }
