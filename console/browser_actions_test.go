@@ -346,13 +346,13 @@ func handlesDeadLetters(u user) {
 
 	u.visit("dead/calls.dlq")
 	u.looksGood()
-	u.click(`[id*="HTTP 503"] button`, "Return")
+	u.click(`[id*="HTTP 503"] button`, "Redrive")
 	u.fill("rate", "fast")
-	u.refused("rate", "no number")
+	u.refused("rate", "not a number")
 	u.fill("rate", "100")
 	u.confirm("The redrive has begun")
 	dead(4)
-	u.click(`[id*="panic"] button`, "Return")
+	u.click(`[id*="panic"] button`, "Redrive")
 	u.confirm("The redrive has begun")
 	dead(3)
 
