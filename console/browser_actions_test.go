@@ -407,7 +407,7 @@ func managesTopics(u user) {
 	u.fill("typed", "unused")
 	require.NoError(u, u.conn.Subscribe(u.Context(), client.Subscription{Topic: "unused", Queue: "late"}))
 	u.submit()
-	u.sees("dialog #failure", "a subscription meanwhile")
+	u.sees("dialog #failure", "A subscription was added")
 	require.Equal(u, "unused", u.queue("late").Topic)
 }
 
