@@ -12,17 +12,18 @@ var badges = map[kind]string{grows: "backlog grows", old: "old messages", dead: 
 // Queue returns the native name of the queue that the finding is about, or "".
 func (f Finding) Queue() string { return f.queue }
 
-// Badge returns a word or two for a queue with this finding. A bad state of the queue comes first, because it names the cause.
+// Badge returns a word or two for a queue with this finding, in the finding's colour. A state of the queue
+// with that colour comes first, because it names the cause.
 func (f Finding) Badge(q status.Queue) status.State {
 	if q.PublishersWait { // this harms other services, whatever the cause is
 		return status.PublishersWait
 	}
-	if s := q.State(); s != status.Works && s != status.Empty {
+	harm := f.Harm.Label()
+	if s := q.State(); s.Class == harm.Class {
 		return s
 	}
-	harm := f.Harm.Label()
 	if f.Harm == Lost {
 		harm.Text = "messages lost"
 	}
-	return status.State{Text: cmp.Or(f.badge, badges[f.kind], harm.Text), Class: cmp.Or(harm.Class, status.Notice)}
+	return status.State{Text: cmp.Or(f.badge, badges[f.kind], harm.Text), Class: harm.Class}
 }

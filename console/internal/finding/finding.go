@@ -30,16 +30,17 @@ const (
 	Notice
 )
 
+// harms has the colours of findings and of their badges in the flow. A harm has the colour of the state that causes it.
 var harms = [...]status.State{
 	Critical: {Text: "critical", Class: status.Urgent},
-	Lost:     {Text: "lost", Class: status.Urgent},
-	Blocked:  {Text: "blocked", Class: status.Urgent},
-	Dead:     {Text: "dead", Class: status.Blocked},
+	Lost:     {Text: "lost", Class: status.Stopped.Class},
+	Blocked:  {Text: "blocked", Class: status.PublishersWait.Class},
+	Dead:     {Text: "dead", Class: status.HasLetters.Class},
 	Full:     {Text: "full", Class: status.Blocked},
 	Degraded: {Text: "degraded", Class: status.Blocked},
-	Stuck:    {Text: "stuck", Class: status.Blocked},
-	Stalled:  {Text: "stalled", Class: status.Notice},
-	Notice:   {Text: "notice"},
+	Stuck:    {Text: "stuck", Class: status.Stuck.Class},
+	Stalled:  status.Stalled,
+	Notice:   {Text: "notice", Class: status.Notice},
 }
 
 // Label returns the word and the colour of the harm.

@@ -40,7 +40,7 @@ var (
 	HasLetters     = State{"dead letters", Blocked}
 	Stuck          = State{"consumer stuck", Blocked}
 	Looping        = State{"requeue loop", Blocked}
-	Stalled        = State{"stalled", Notice}
+	Stalled        = State{"stalled", Blocked}
 	PublishersWait = State{"publishers wait", Urgent}
 	Paced          = State{"paced", Blocked}
 	Stopped        = State{"stopped", Urgent}
