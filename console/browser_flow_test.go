@@ -3,6 +3,9 @@
 package console_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -10,8 +13,90 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/examples/orders"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
+
+const scrollbar = 15 // pixels of a window that a page may lose
+
+func TestTheFlowOfTheShopCanBeReadOnALaptop(t *testing.T) {
+	t.Parallel()
+	c, conn := startCluster(t)
+	ctx := t.Context()
+	require.NoError(t, orders.Declare(ctx, conn, 100))
+	var stock []string
+	for item := range orders.PriceList {
+		stock = append(stock, orders.StockOf(item))
+	}
+	for _, s := range []struct {
+		name, event string
+		from, to    []string
+	}{
+		{"customers", "", nil, []string{orders.Checkout}},
+		{"checkout", "order.created", []string{orders.Checkout}, []string{orders.Prices, orders.Ledger}},
+		{"pricing", "", []string{orders.Prices}, nil},
+		{"payment", "order.refused", []string{orders.Payment, orders.Refunds}, []string{orders.Inventory, orders.Ledger}},
+		{"inventory", "", append(stock, orders.Inventory), append([]string{orders.Shipping, orders.Ledger}, stock...)},
+		{"shipping", "order.shipped", []string{orders.Shipping}, []string{orders.Ledger}},
+		{"accounting", "", []string{orders.Ledger}, nil},
+		{"notify", "", []string{orders.Email, orders.Push}, nil},
+	} {
+		service := dial(t, c, s.name)
+		for _, queue := range s.from {
+			_, err := service.Consume(ctx, queue, func(_ context.Context, d *client.Delivery) error {
+				if string(d.Body) == "poison" {
+					return client.Permanent(errors.New("cannot read it"))
+				}
+				return nil
+			})
+			require.NoError(t, err)
+		}
+		for _, queue := range s.to {
+			publish(t, service, queue, 1, "an order")
+		}
+		if s.event != "" {
+			_, err := service.Publish(ctx, orders.Events, client.Message{Subject: s.event})
+			require.NoError(t, err)
+		}
+	}
+	publish(t, dial(t, c, "customers"), orders.Checkout, 1, "poison")
+	require.NoError(t, conn.OpenBreaker(ctx, orders.Email))
+
+	b := startBrowser(t)
+	b.do(chromedp.EmulateViewport(1366-scrollbar, 650))
+	b.open(c.Nodes()[0], "flow")
+	for _, text := range []string{"breaker open", "1 dead letter", "order.created", "notify\n1 replica"} {
+		b.waitFor("#flow", text)
+	}
+	b.screenshot("flow-shop", chromedp.CaptureScreenshot())
+	names := b.eval(`every(".flow-name").map(e => e.textContent)`)
+	require.Subset(t, names, append(stock, "customers", "inventory", "shipping", "email"))
+	const small = `every(".flow-name").filter(e => parseFloat(getComputedStyle(e).fontSize) * e.getScreenCTM().a < 11).map(e => e.textContent)`
+	require.Empty(t, b.eval(small))
+	require.Empty(t, b.eval(`[...beyondTheEdge(".flow"), ...every("#queue-email, #dead-queue-checkout").filter(e => e.getBoundingClientRect().bottom > innerHeight).map(nameOf)]`))
+	require.Empty(t, b.eval(clipped))
+	for box, finding := range map[string]string{"#queue-email": "finding-" + api.ExplainBreakerOpen + " email", "#dead-queue-checkout": "finding-dead checkout.dlq"} {
+		colours := b.eval(fmt.Sprintf(`[getComputedStyle(document.querySelector("%s > rect")).stroke, getComputedStyle(document.querySelector("[id='%s'] .harm")).color]`, box, finding))
+		require.Equal(t, colours[0], colours[1], box)
+	}
+	b.do(chromedp.EmulateViewport(1024, 650))
+	require.Empty(t, b.eval(small), "a smaller window scrolls")
+
+	b.do(chromedp.EmulateViewport(390, 800))
+	b.open(c.Nodes()[0], "")
+	require.Equal(t, []string{"findings", "charts"}, b.eval(`every("#charts, #findings").sort((a, b) => a.offsetTop - b.offsetTop).map(e => e.id)`))
+
+	b.open(c.Nodes()[0], "flow")
+	lost := c.Nodes()[2]
+	require.NoError(t, lost.Kill())
+	b.waitFor("#of-cluster", "Node "+lost.Name+" does not answer")
+	require.NoError(t, lost.Start())
+	b.waitFor("#of-cluster", "Node "+lost.Name+" was unavailable")
+}
+
+// clipped lists the texts of the flow that are wider than their place.
+const clipped = `every(".flow text").filter(e => e.getComputedTextLength() > e.parentNode.width.baseVal.value).map(e => e.textContent)`
 
 func TestFlowInABrowser(t *testing.T) {
 	t.Parallel()
@@ -48,7 +133,7 @@ func TestFlowInABrowser(t *testing.T) {
 	require.Empty(t, b.eval(`every("main img").map(nameOf)`))
 	require.NotContains(t, b.eval(`[document.getElementById("flow").textContent]`)[0], "vhost.shop")
 	b.checkLooks("flow-amqp", func(look string) {
-		require.Empty(t, b.eval(`every(".flow text").filter(e => e.getComputedTextLength() > e.parentNode.width.baseVal.value).map(e => e.textContent)`), "clipped, %s", look)
+		require.Empty(t, b.eval(clipped), "clipped, %s", look)
 	})
 	b.do(chromedp.EmulateViewport(390, 800))
 	scrolled := b.eval(`every("#flow").map(e => String(e.scrollLeft = 200))`)

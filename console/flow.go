@@ -43,7 +43,8 @@ func (c *caller) flow(r *http.Request) (view, error) {
 		d.Failure, d.Lacks = w.err, slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.missing, w.missing))))
 		d.NoPublishers = w.noPublishers
 		complete := s.seesAll && w.err == nil && len(d.Lacks) == 0
-		d.Picture = flow.Draw(&flow.Scene{Wiring: w.Wiring, Queues: s.queues, Findings: s.found, Unroutable: s.unroutable, Now: time.Now(), Complete: complete}, d.Asked)
+		found := append(c.sampler.outages.Findings(s.cluster.Members(), time.Now()), s.found...)
+		d.Picture = flow.Draw(&flow.Scene{Wiring: w.Wiring, Queues: s.queues, Findings: found, Unroutable: s.unroutable, Now: time.Now(), Complete: complete}, d.Asked)
 	}
 	return view{Page: "flow", Title: "Flow", Live: true, Data: d}, nil
 }

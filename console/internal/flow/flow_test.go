@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/finding"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -151,7 +152,7 @@ func TestNoBoxLabelOrArrowCoversABoxOrLabel(t *testing.T) {
 				}
 				taken = append(taken, free(r, b))
 				for _, x := range b.Texts {
-					require.True(t, x.Y >= floor && g.place(x.Rect).In(r) && widthOf(x.Text, labelCell) <= x.W, "seed %d: %v in %v", seed, x, b)
+					require.True(t, x.Y >= floor && g.place(x.Rect).In(r) && widthOf(x.Text, cellOf(x.Class)) <= x.W, "seed %d: %v in %v", seed, x, b)
 					floor = x.bottom()
 				}
 			}
@@ -200,7 +201,7 @@ func TestTemporaryQueuesAreFoldedAndMoveNoBoxOfTheirGroup(t *testing.T) {
 		require.Subset(t, after, before)
 		before = after
 	}
-	require.Contains(t, fmt.Sprint(s.draw(Scope{})), "60 temporary queues")
+	require.Contains(t, fmt.Sprint(s.draw(Scope{})), "60 temporary")
 	require.Contains(t, s.draw(Scope{Queue: "answers-7"}).places(), "queue-answers-7")
 }
 
@@ -281,7 +282,7 @@ func TestOnlyVeryLongNamesAreCutAndEverywhereAlike(t *testing.T) {
 		s.work()
 		texts, want := s.draw(Scope{}).texts(), short(name)
 		require.Equal(t, length <= charactersMax, want == name)
-		require.Subset(t, texts, []string{"key " + want, "in 123k/s · out 0/s"})
+		require.Subset(t, texts, []string{"key " + want, "9M messages", "in 123k/s", "out 0/s"})
 		require.Len(t, slices.DeleteFunc(texts, func(x string) bool { return x != want }), 3, "queue, exchange and binding")
 	}
 }
@@ -294,11 +295,39 @@ func TestThePictureSaysWhereMessagesEnd(t *testing.T) {
 	require.Subset(t, s.draw(Scope{}).texts(), []string{"no bindings", "clients", "just left", "polling"})
 }
 
-func TestFindingsOfTheClusterAreInEveryPicture(t *testing.T) {
-	s := &Scene{Findings: []finding.Finding{{Harm: finding.Degraded}, {Harm: finding.Critical}}}
+func TestAHubWithUnroutableMessagesIsDrawnOnce(t *testing.T) {
+	sns := client.Exchange{Labels: map[string]string{snstopic.Label: "true"}}
+	sender := []client.Use{{Service: named("web"), Exchange: "events", Keys: []string{"mistyped"}}}
+	for name, c := range map[string]struct {
+		Wiring
+		senders  []client.Use
+		showsKey bool
+	}{
+		"exchange":       {sharedExchange().Wiring, sender, true},
+		"unknown sender": {sharedExchange().Wiring, nil, false},
+		"SNS topic":      {Wiring{Exchanges: []client.ExchangeInfo{{Name: "events", Exchange: sns}}}, sender, false},
+	} {
+		for _, used := range []bool{false, true} {
+			s := &Scene{Wiring: c.Wiring, Unroutable: []status.Unroutable{{DropInfo: client.DropInfo{Name: "events", Messages: 3}, Senders: c.senders}}}
+			s.addQueue("orders", "events")
+			if used {
+				s.publishes("web", "events", "orders", "orders")
+			}
+			p := s.draw(Scope{})
+			require.Contains(t, p.places(), "exchange-events", name)
+			require.NotContains(t, p.places(), "unroutable-events", name)
+			require.Subset(t, p.texts(), []string{"unroutable", "3 dropped"}, name)
+			require.Equal(t, c.showsKey, slices.Contains(p.texts(), "mistyped"), name)
+			require.Equal(t, 1+len(c.senders), p.arrows(func(Arrow) bool { return true }), name)
+		}
+	}
+}
+
+func TestFindingsOfTheClusterAreAboveEveryPicture(t *testing.T) {
+	s := &Scene{Findings: []finding.Finding{{Harm: finding.Notice}, {Harm: finding.Critical}, {Harm: finding.Degraded}}}
 	s.addQueue("orders")
 	p := s.draw(Scope{Queue: " orders "})
 	require.NotEmpty(t, p.Groups)
-	require.Equal(t, s.Findings[1:], p.Critical)
+	require.Equal(t, s.Findings[1:], p.Cluster)
 	require.Equal(t, s.Findings[:1], p.Findings)
 }

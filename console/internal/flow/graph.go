@@ -46,7 +46,7 @@ const (
 	topic      = "topic"
 	queue      = "queue"
 	folded     = "temporary"  // all temporary queues with the same sources and consumers
-	unroutable = "unroutable" // where the messages of an exchange or topic end that reach no queue
+	unroutable = "unroutable" // an exchange or topic that is known only by its unroutable messages
 
 	route = "route"
 	dead  = "dead"
@@ -61,6 +61,7 @@ type node struct {
 	vhost   vhost.Name
 	info    any            // a *program, or a pointer into the Scene; nil for a queue, and if only the name is known
 	queues  []status.Queue // one, or those that are folded
+	dropped *status.Unroutable
 	in, out []*edge
 	width   int // of its box; the cell of a queue is wider
 	omitted int // edges that are not in the picture
@@ -123,15 +124,17 @@ func (g *graph) connect(from, to *node, kind, key string, stopped bool) *edge {
 	return e
 }
 
-// remove removes an edge, and its source if no edge is left of it.
+// remove removes an edge, and its source if that has nothing left to show.
 func (g *graph) remove(e *edge) {
 	delete(g.edges, e.ends)
 	is := func(x *edge) bool { return x == e }
 	e.from.out, e.to.in = slices.DeleteFunc(e.from.out, is), slices.DeleteFunc(e.to.in, is)
-	if len(e.from.in)+len(e.from.out) == 0 {
+	if e.from.unused() {
 		delete(g.nodes, e.from.nodeID)
 	}
 }
+
+func (n *node) unused() bool { return len(n.in)+len(n.out) == 0 && n.dropped == nil }
 
 // newGraph connects all that a user sees. It does not fold the queue with the native name focus.
 func newGraph(s *Scene, focus string) *graph {
@@ -165,11 +168,13 @@ func newGraph(s *Scene, focus string) *graph {
 			g.connect(g.ofQueue[q.Name], g.letterTarget(q), dead, "", false)
 		}
 	}
-	g.addUnroutable(s)
+	for i, u := range s.Unroutable {
+		g.hub(u.Name).dropped = &s.Unroutable[i]
+	}
 	g.addServices(s, receipts)
 	maps.DeleteFunc(g.nodes, func(_ nodeID, n *node) bool {
 		e, ok := n.info.(*client.ExchangeInfo)
-		return ok && e.Standard && len(n.in)+len(n.out) == 0
+		return ok && e.Standard && n.unused()
 	})
 	return g
 }
@@ -225,18 +230,12 @@ func (g *graph) addQueues(s *Scene, focus string, receipts []receipt) {
 	}
 }
 
-// addUnroutable adds the nodes of unroutable messages. Their edges come from the senders, if those are known.
-func (g *graph) addUnroutable(s *Scene) {
-	for i, u := range s.Unroutable {
-		n := g.node(unroutable, u.Name)
-		n.info = &s.Unroutable[i]
-		if hub := cmp.Or(g.nodes[nodeID{exchange, u.Name}], g.nodes[nodeID{topic, u.Name}]); hub != nil {
-			n.name = hub.name
-			if len(u.Senders) == 0 {
-				g.connect(hub, n, route, "(no match)", false)
-			}
-		}
+// hub returns the node of an exchange or topic with unroutable messages, and adds one if it has none.
+func (g *graph) hub(native string) *node {
+	if n := cmp.Or(g.nodes[nodeID{exchange, native}], g.nodes[nodeID{topic, native}]); n != nil {
+		return n
 	}
+	return g.node(unroutable, native)
 }
 
 // sorted sorts a list in place, and removes repetitions.

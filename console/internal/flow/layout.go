@@ -16,25 +16,29 @@ import (
 // Sizes are in pixels.
 const (
 	pageWidth = 1230 // single queues stand side by side up to this width
-	shrinkMax = 2300 // a picture up to this width shrinks to fit a large window; a wider one would be unreadable
-	margin    = 18
+	margin    = 10
 	rowGap    = 30 // below a box: for its dead letters, and the badge of the next one
 	laneGap   = 12 // below a passage
 	groupGap  = 30
-	bendWidth = 24 // between two columns; steep edges get up to four times as much
+	bendWidth = 36 // between two columns; steep edges get up to four times as much
 	turnWidth = 24 // for an edge that turns back
 
-	queueWidth, queueHeight = 172, 68 // a long name makes a box wider
-	hubWidthMin, hubHeight  = 120, 46 // any other node
-	serviceWidthMin         = 106
+	roomyColumns   = 7 // a group with more columns has tight bends, so that it fits a laptop
+	tightBendWidth = 14
+
+	queueWidth, queueHeight = 108, 76 // a long name makes a box wider
+	hubWidthMin, hubHeight  = 96, 46  // any other node
+	serviceWidthMin         = 84
+	omittedWidth            = 144 // of a box that counts its missing arrows
+	headingWidth            = 372
 	lettersHeight           = 18 // the box of a queue's dead letters
-	deadPort                = 55 // where dead letters leave a queue
+	deadPort                = 59 // where dead letters leave a queue
 
 	loopGap       = 12 // between the two edges of a short loop
 	lineHeight    = 15
 	portGap       = 5
 	labelLinesMax = 3
-	labelWidthMin = 60
+	labelWidthMin = 48
 )
 
 // Rect is a rectangle in the picture.
@@ -247,16 +251,17 @@ func (g *group) fillColumns() {
 		case n.kind == service:
 			n.width, n.H = serviceWidthMin, hubHeight
 			n.late = !slices.ContainsFunc(slices.Concat(n.in, n.out), func(e *edge) bool { return e.other(n).kind != folded })
-		case n.kind == unroutable: // its note is a figure
-			n.H = hubHeight
 		case n.queues == nil:
 			n.width, n.H = max(hubWidthMin, widthOf(short(n.note()), labelCell)+2*padding), hubHeight
 		}
 		if n.kind != folded {
 			n.width = max(n.width, widthOf(short(n.name), nameCell)+2*padding)
 		}
-		if n.omitted > 0 {
+		if n.dropped != nil {
 			n.width, n.H = max(n.width, queueWidth), n.H+lineHeight
+		}
+		if n.omitted > 0 {
+			n.width, n.H = max(n.width, omittedWidth), n.H+lineHeight
 		}
 		n.assignPorts()
 		g.add(&n.cell)
@@ -402,20 +407,23 @@ func (g *group) placeColumns() {
 		*width = max(*width, padding+last(len(lines) > 0 || e.from.kind == exchange || e.from.kind == topic)*labelWidthMin)
 		for _, line := range lines {
 			if e.to.kind != folded {
-				*width = max(*width, widthOf(short(line.text), labelCell)+padding)
+				*width = max(*width, widthOf(short(line.text), labelCell)+2*padding)
 			}
 		}
 		if e.back() {
 			turns = turnWidth
 		}
 	}
-	left := turns
+	left, bend := turns, bendWidth
+	if slices.ContainsFunc(g.nodes, func(n *node) bool { return !n.late && n.column >= roomyColumns }) {
+		bend = max(tightBendWidth, turns)
+	}
 	for i := range g.columns {
 		c := &g.columns[i]
 		c.left, c.x, c.right = left, left+labels[i], left+labels[i]
 		for _, x := range c.cells {
 			x.X, c.right = c.x, max(c.right, c.x+x.W)
 		}
-		left, g.W = c.right+min(4*bendWidth, bendWidth+c.steepest()/6), c.right+turns
+		left, g.W = c.right+min(4*bend, bend+bend*c.steepest()/200), c.right+turns
 	}
 }

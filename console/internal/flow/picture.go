@@ -24,12 +24,15 @@ import (
 )
 
 const (
-	// Names and labels have a font of fixed width, so that the server knows their size.
-	nameCell, labelCell = 7.3, 6.7
-	padding             = 12
-	headingHeight       = 32
-	charactersMax       = 44 // of a name or key
-	listedMax           = 20 // names in a tooltip, and findings in Picture.Elsewhere
+	// The widths of a character. Names and labels have a font of fixed width, so that the server knows their size.
+	nameCell, labelCell, noteCell = 7.85, 6.7, 6
+
+	nameSize, nameSizeMin = 13, 11 // of the font of names, and in a picture that has shrunk
+
+	padding       = 6
+	headingHeight = 32
+	charactersMax = 44 // of a name or key
+	listedMax     = 20 // names in a tooltip, and findings in Picture.Elsewhere
 )
 
 // Scene is all that a user sees.
@@ -58,7 +61,7 @@ type Picture struct {
 	Unnamed       bool // it has a service without a name
 	Excess        int  // arrows between its boxes that are left out
 	Vhosts        []vhost.Name
-	Critical      []finding.Finding // of the cluster
+	Cluster       []finding.Finding // of the nodes and shards, except notices
 	Findings      []finding.Finding // of its queues, and the others that are about no queue
 	Elsewhere     []finding.Finding // the worst of the queues that it does not show
 }
@@ -103,15 +106,15 @@ func Draw(s *Scene, scope Scope) (p Picture) {
 	}
 	for _, f := range slices.SortedStableFunc(slices.Values(s.Findings), finding.ByHarm) {
 		switch n := g.ofQueue[f.Queue()]; {
-		case f.Harm == finding.Critical:
-			p.Critical = append(p.Critical, f)
+		case f.Harm == finding.Critical, f.Harm == finding.Degraded && f.Queue() == "":
+			p.Cluster = append(p.Cluster, f)
 		case n == nil || slices.Contains(nodes, n):
 			d.findings[f.Queue()], p.Findings = append(d.findings[f.Queue()], f), append(p.Findings, f)
 		case len(p.Elsewhere) < listedMax:
 			p.Elsewhere = append(p.Elsewhere, f)
 		}
 	}
-	p.Critical, p.Findings = finding.Rank(p.Critical), finding.Rank(p.Findings)
+	p.Cluster, p.Findings = finding.Rank(p.Cluster), finding.Rank(p.Findings)
 	p.Unnamed = slices.ContainsFunc(nodes, func(n *node) bool {
 		x, ok := n.info.(*program)
 		return ok && x.unnamed
@@ -188,8 +191,8 @@ func (p *Picture) pack(groups []*group) {
 		g.X, g.Y = margin, p.Height+groupGap
 		if i == 0 || v != before.nodes[0].vhost {
 			if len(p.Vhosts) > 1 || v != vhost.Default {
-				p.Headings = append(p.Headings, text("heading", "vhost "+string(v), g.X, g.Y, 2*queueWidth))
-				g.Y, p.Width = g.Y+headingHeight, max(p.Width, 2*(queueWidth+margin))
+				p.Headings = append(p.Headings, text("heading", "vhost "+string(v), g.X, g.Y, headingWidth))
+				g.Y, p.Width = g.Y+headingHeight, max(p.Width, headingWidth+2*margin)
 			}
 		} else if x := before.right() + groupGap; g.section() == 1 && before.section() == 1 && x+g.W+margin <= pageWidth {
 			g.X, g.Y = x, before.Y
@@ -202,8 +205,8 @@ func (p *Picture) pack(groups []*group) {
 // Wide reports whether the picture needs more than the usual width of a page.
 func (p Picture) Wide() bool { return p.Width > pageWidth }
 
-// Shrinks reports whether the picture may be scaled down to the width of the window.
-func (p Picture) Shrinks() bool { return p.Width <= shrinkMax }
+// MinWidth returns the width to which the picture may shrink, and stay readable.
+func (p Picture) MinWidth() int { return p.Width*nameSizeMin/nameSize + 1 }
 
 // drawing has what boxes show beside their nodes.
 type drawing struct {
@@ -241,6 +244,10 @@ func (d *drawing) group(g *group) Group {
 
 // hub fills the box of a service, schedule, topic or exchange, or of a name that the scene does not have.
 func (d *drawing) hub(b *Box, n *node) {
+	if n.dropped != nil {
+		b.Link = cmp.Or(n.dropped.Page, "dead#drops")
+		b.mark(status.State{Text: "unroutable", Class: finding.Notice.Label().Class})
+	}
 	switch x := n.info.(type) {
 	case *client.ExchangeInfo:
 		b.Link = "exchanges/" + words.Path(x.Name)
@@ -256,23 +263,17 @@ func (d *drawing) hub(b *Box, n *node) {
 		if len(n.in) > 0 {
 			b.Link = "queues/" + words.Path(n.in[0].from.queues[0].Name) + "#consumers"
 		}
-	case *status.Unroutable:
-		b.Link = cmp.Or(x.Page, "dead#drops")
-		if slices.ContainsFunc(d.Exchanges, func(e client.ExchangeInfo) bool { return e.Name == x.Name }) {
-			b.Link = "exchanges/" + words.Path(x.Name)
-		}
-		b.mark(status.State{Text: "unroutable", Class: status.Notice})
 	case *client.TopicInfo:
 		b.Link = "topics/" + words.Path(x.Name)
 	case *client.ScheduleInfo:
 		b.Link = "schedules?target=" + url.QueryEscape(x.Target)
 		if x.Stopped || x.Refused != "" {
-			b.mark(status.State{Text: "cannot publish", Class: status.Urgent})
+			b.mark(status.State{Text: "cannot publish", Class: finding.Lost.Label().Class})
 		} else if x.Paused {
 			b.mark(status.Paused)
 		}
 	default:
-		if _, standard := api.StandardExchange(n.name); standard {
+		if _, standard := api.StandardExchange(n.name); standard && n.dropped == nil {
 			b.Link = "exchanges/" + words.Path(n.native)
 		} else if d.Complete && n.name != "" && n.name != api.HiddenName {
 			b.mark(status.State{Text: "does not exist", Class: status.Urgent})
@@ -281,6 +282,9 @@ func (d *drawing) hub(b *Box, n *node) {
 	b.Tip += "\n" + visible.Lines(n.note())
 	b.write("name", cmp.Or(n.name, "(default)"))
 	b.write("note", n.note())
+	if n.dropped != nil {
+		b.write("note", amount(n.dropped.Messages)+" dropped")
+	}
 }
 
 // note returns the line below the name of a hub.
@@ -293,10 +297,11 @@ func (n *node) note() string {
 		return strings.TrimPrefix(x.Type.String(), "x-") + " exchange"
 	case *program:
 		return x.note()
-	case *status.Unroutable:
-		return words.Count(x.Messages) + " dropped"
 	case *client.ScheduleInfo:
 		return cmp.Or(x.Cron, "every "+duration.Format(x.Every))
+	}
+	if n.kind == unroutable {
+		return "no match"
 	}
 	return n.kind
 }
@@ -318,10 +323,13 @@ func (d *drawing) queue(b *Box, n *node) []Box {
 			b.mark(f.Badge(q))
 		}
 	}
-	name, lettersLink := n.name, "dead/"+words.Path(first.DeadLetter)
+	lettersLink := "dead/" + words.Path(first.DeadLetter)
 	b.Link = "queues/" + words.Path(first.Name)
 	if n.kind == folded {
-		name, b.Tip = words.Plural(len(n.queues), "temporary queue"), tip(names)
+		b.Tip = tip(names)
+		b.write("count", amount(uint64(len(n.queues)))+" temporary")
+	} else {
+		b.write("name", n.name)
 	}
 	if len(n.queues) > 1 {
 		b.Link, lettersLink = "queues?vhost="+url.QueryEscape(string(n.vhost)), "dead"
@@ -329,27 +337,42 @@ func (d *drawing) queue(b *Box, n *node) []Box {
 			b.Link = "exchanges/" + words.Path(n.in[0].from.native)
 		}
 	}
-	b.write("name", name)
-	if first.IsDelayQueue() {
-		b.write("figure", words.Count(backlog)+" delayed")
-	} else {
-		b.write("figure", words.Plural(backlog, "message"))
+	switch {
+	case first.IsDelayQueue():
+		b.write("figure", amount(backlog)+" delayed")
+	case backlog == 1:
+		b.write("figure", "1 message")
+	default:
+		b.write("figure", amount(backlog)+" messages")
 	}
 	if first.Rated {
-		b.write("note", "in "+rate(in)+"/s · out "+rate(out)+"/s")
+		b.write("note", "in "+rate(in)+"/s")
+		b.write("note", "out "+rate(out)+"/s")
 	} else {
 		b.write("note", "no rates yet")
 	}
 	if letters == 0 {
 		return nil
 	}
-	l := Box{Rect: Rect{b.X, b.bottom(), b.W, lettersHeight}, ID: "dead-" + b.ID, Class: dead, Link: lettersLink}
+	l := Box{Rect: Rect{b.X, b.bottom(), b.W, lettersHeight}, ID: "dead-" + b.ID, Class: "letters " + finding.Dead.Label().Class, Link: lettersLink}
 	line := words.Plural(letters, "dead letter")
-	if letters >= 10_000 {
-		line = words.Count(letters) + " dead"
+	if letters >= 1000 {
+		line = amount(letters) + " dead"
 	}
-	l.Texts = []Text{text("figure", line, l.X+padding, l.Y+1, l.W-2*padding)}
+	l.Texts = []Text{text("note", line, l.X+padding, l.Y+1, l.W-2*padding)}
 	return []Box{l}
+}
+
+// amount returns a count in at most five characters.
+func amount(n uint64) string {
+	if n < 10_000 {
+		return words.Count(n)
+	}
+	units := "kMGTPE"
+	for n /= 1000; n >= 1000; n /= 1000 {
+		units = units[1:]
+	}
+	return words.Count(n) + units[:1]
 }
 
 // rate returns a rate in at most four characters.
@@ -366,7 +389,7 @@ func rate(perSecond float32) string {
 // write adds a line, and centres all lines in the height of the box.
 func (b *Box) write(class, line string) {
 	b.Texts = append(b.Texts, text(class, short(line), b.X+padding, 0, b.W-2*padding))
-	step := min(lineHeight+2, (b.H-6)/len(b.Texts))
+	step := min(lineHeight+2, (b.H-14)/len(b.Texts))
 	for i := range b.Texts {
 		b.Texts[i].Y = b.Y + (b.H-(len(b.Texts)-1)*step-lineHeight)/2 + i*step
 	}
@@ -374,9 +397,9 @@ func (b *Box) write(class, line string) {
 
 // mark gives a box a badge on its top edge, unless it has one.
 func (b *Box) mark(s status.State) {
-	if w := widthOf(s.Text, labelCell) + padding; b.Badge == nil {
+	if w := min(b.W, widthOf(s.Text, noteCell)+2*padding); b.Badge == nil {
 		b.Class += " marked " + s.Class
-		b.Badge = &Text{Rect{b.right() - w - padding, b.Y - 9, w, lineHeight}, "badge", s.Text}
+		b.Badge = &Text{Rect{b.right() - w - min(padding, (b.W-w)/2), b.Y - 9, w, lineHeight}, "badge", s.Text}
 	}
 }
 
@@ -421,7 +444,7 @@ func (g *group) arrow(e *edge) Arrow {
 // shortLoop returns the arrow from a service back to the queue on its left.
 func (g *group) shortLoop(e *edge) Arrow {
 	from, to := e.from, e.to
-	left, right := g.columns[from.column].left, g.columns[to.column].right+padding/2 // the head has a level piece
+	left, right := g.columns[from.column].left, g.columns[to.column].right+padding // the head has a level piece
 	y, endY, control := from.Y+from.H/2-loopGap, to.Y+queueHeight/2-loopGap, (left+right)/2
 	return Arrow{Class: back, Path: fmt.Sprintf("M%d %d H%d C%d %d %d %d %d %d H%d", from.X, y, left, control, y, control, endY, right, endY, to.X+to.width)}
 }
@@ -489,13 +512,20 @@ func widthOf(s string, cell float64) int {
 	return int(math.Ceil(float64(uniseg.StringWidth(visible.Line(s))) * cell))
 }
 
+// cellOf returns the width of a character in a class of text.
+func cellOf(class string) float64 {
+	switch class {
+	case "name", "heading":
+		return nameCell
+	case "note":
+		return noteCell
+	}
+	return labelCell
+}
+
 // text returns a line that fits a width.
 func text(class, s string, x, y, width int) Text {
-	cell := labelCell
-	if class == "name" || class == "heading" {
-		cell = nameCell
-	}
-	return Text{Rect{x, y, width, lineHeight}, class, cut(s, int(float64(width)/cell+0.01))}
+	return Text{Rect{x, y, width, lineHeight}, class, cut(s, int(float64(width)/cellOf(class)+0.01))}
 }
 
 // short returns a name or key as the picture shows it everywhere.

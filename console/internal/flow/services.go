@@ -177,9 +177,7 @@ func (g *graph) addServices(s *Scene, receipts []receipt) {
 					g.addPublisher(n, u, feeders)
 				}
 				for _, u := range a.unroutable {
-					for _, key := range u.Keys {
-						g.connect(n, g.node(unroutable, u.Exchange), route, key, false).since = u.First
-					}
+					g.addUnroutable(n, u)
 				}
 			}
 		}
@@ -261,6 +259,15 @@ func (g *graph) addPublisher(from *node, u client.Use, feeders map[*edge][]*edge
 	}
 }
 
+// addUnroutable adds the edge from a service to the exchange or topic that drops its messages.
+func (g *graph) addUnroutable(from *node, u client.Use) {
+	e := g.connect(from, g.hub(u.Exchange), route, "", false)
+	e.since = u.First
+	if !e.to.isSNSTopic() { // its keys are those of subscriptions
+		e.keys = append(e.keys, u.Keys...)
+	}
+}
+
 // routesByKey reports whether a node is an exchange that compares the routing key with those of its bindings.
 func (n *node) routesByKey() bool {
 	x, ok := n.info.(*client.ExchangeInfo)
@@ -285,6 +292,9 @@ func (g *graph) replaceBindings(feeders map[*edge][]*edge) {
 
 // mayContinue reports whether messages that arrive at an exchange may go on through the binding e.
 func (e *edge) mayContinue(arrival *edge) bool {
+	if arrival.from.kind == service { // only its unroutable messages have an edge to an exchange
+		return false
+	}
 	if arrival.kind != dead || !e.from.routesByKey() {
 		return true
 	}

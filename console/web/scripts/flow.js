@@ -9,7 +9,7 @@
     if (!flow) return; // an update may bring it
     const position = () => `${flow.scrollLeft} ${flow.scrollTop}`;
     if (position() !== shown) return;
-    const marked = [".focus", ".urgent", ".blocked", ".marked"].map(kind => flow.querySelector(`.box${kind}`)).find(Boolean);
+    const marked = [".focus", ".marked.urgent", ".marked.blocked", ".letters", ".marked"].map(kind => flow.querySelector(`.box${kind}`)).find(Boolean);
     const boxes = marked ? [marked] : [...flow.querySelectorAll(".box")];
     const [box] = boxes.map(x => x.getBoundingClientRect()).sort((a, b) => a.left - b.left);
     if (!box) return;
