@@ -396,6 +396,8 @@ func TestOnlyThePublishedThroughputNamesItsDisk(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler = 40_000, time.Millisecond
 	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 66,600 on a local disk")
-	n.Throughput = 50_000
+	n.Size = 2048
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 33,300, estimated from 66,600 of 1 KiB on a local disk")
+	n.Size, n.Throughput = 1024, 50_000
 	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 50,000. Measure")
 }

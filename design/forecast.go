@@ -227,9 +227,12 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	if s.planned {
 		s.warnNearLimits(warn, n, f)
 	}
-	possible := n.Throughput * min(1, 1024/float64(n.Size))
+	possible, source := n.Throughput, n.throughputSource()
+	if n.Size > 1024 {
+		possible, source = possible*(1024/float64(n.Size)), ", estimated from "+Number(possible)+" of 1 KiB"+source
+	}
 	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s%s. Measure yours with `ferry bench --workload e2e --size %d`",
-		Number(n.highest()), Number(possible), n.throughputSource(), n.Size)
+		Number(n.highest()), Number(possible), source, n.Size)
 	s.warnShards(warn, n, possible)
 	warn(n.Size > api.MaxMessageBytes, WarnSize, "a message of %s delays all queues of its shard while it is replicated, and --message-max must allow it. Give the queue a shard of its own", sizeText(n.Size))
 	memory := set.Durability == client.DurabilityMemory

@@ -35,6 +35,7 @@ func Plan(queue string, n Needs) (*Setup, error) {
 	set.MaxBytes = roundBytes(float64(set.MaxMessages) * float64(n.Size))
 	s.because("max-messages", "the backlog reaches %s messages in an outage of %s%s, beside %s in progress; half as many again are a reserve",
 		Number(float64(backlog.Most)), durationText(backlog.Outage), n.peakText(), Number(math.Ceil(busy)))
+	s.because("max-bytes", "%s messages of %s", Number(float64(set.MaxMessages)), sizeText(n.Size))
 	set.DLQMessages = deadLetterLimit(n.deadLetters() * headroom)
 	if set.Dedup > 0 {
 		set.DedupCapacity = dedupCapacity(n.published(set.Dedup) * headroom)
