@@ -102,8 +102,11 @@ func publishToExchange(c *call) error {
 		return err
 	}
 	r, err := c.conn.Route(c.Context(), client.Route{Exchange: c.exchange, Keys: []string{c.text(routingKey)}, Message: m})
-	if errors.Is(err, client.ErrUnroutable) && c.has(mandatory) && !c.is(mandatory) {
-		return c.answer(http.StatusOK, routed{view.Routed{Exchange: c.exchange}, warned{unroutable}})
+	if errors.Is(err, client.ErrUnroutable) {
+		if c.has(mandatory) && !c.is(mandatory) {
+			return c.answer(http.StatusOK, routed{view.Routed{Exchange: c.exchange}, warned{unroutable}})
+		}
+		return fmt.Errorf("%w: bind a queue, or add mandatory=false to drop the message", err)
 	}
 	if err != nil {
 		return err

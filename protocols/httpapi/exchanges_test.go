@@ -55,7 +55,8 @@ func TestPublishThatIsNotMandatorySucceedsWhenNobodyListens(t *testing.T) {
 	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	const publish = "POST exchanges/amq.direct/messages?key=paid&mandatory="
-	c.want(409, publish+"true", "1").has("error.code", "unroutable")
+	c.want(409, publish+"true", "1").has("error.code", "unroutable",
+		"error.message", `route "amq.direct": unroutable: bind a queue, or add mandatory=false to drop the message`)
 	c.want(200, publish+"false", "2").has("queues", 0, "id", nil, "warning", "the message reached no queue: no binding of the exchange matches it")
 	c.want(404, "POST exchanges/missing/messages?mandatory=false", "3")
 	c.want(201, "PUT queues/q")
