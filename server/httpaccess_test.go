@@ -120,12 +120,12 @@ func TestConsoleTellsNobodyWhoMayNotLookThatAllIsWell(t *testing.T) {
 		token := n.addUser(u)
 		page := n.logIn(token).waitFor("/console/", want)
 		require.NotContains(t, page, "Nothing needs you")
-		require.Contains(t, page, "You lack the right look on all queues")
+		require.Contains(t, page, "You lack the right “look” on all queues")
 
 		// `ferry console` does not know the rights of its connection.
 		page = overviewOf(t, n.node.Connect(client.WithCredentials(n.node.Credentials(token))))
 		require.Contains(t, page, want)
-		require.Contains(t, page, "You lack the right look on all queues")
+		require.Contains(t, page, "You lack the right “look” on all queues")
 	}
 	require.NotContains(t, overviewOf(t, n.conn), "You lack")
 }

@@ -122,7 +122,7 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 		{"dead", `1 dead letter\..*>orders.dlq<.*"vhost">shop<`},
 		{"queues?filter=%3Cord", `>&lt;orders&gt;<.*"vhost">shop<`},
 		{"dead/" + orders + ".dlq", `passes its dead letters on`},
-		{"dead/" + holder, `1 dead letter: KeyError: sku.*Died in “&lt;orders&gt;” in vhost “shop”.*Traceback:\n`},
+		{"dead/" + holder, `1 dead letter: KeyError: sku.*It died in “&lt;orders&gt;” in vhost “shop”.*Traceback:\n`},
 		{"messages/" + letter.ID + "?queue=" + holder, `message-return.*\nKeyError: sku</dd>.*AMQP message_id</dt><dd>m-7`},
 	} {
 		require.Regexp(t, "(?s)"+page[1], serve(http.MethodGet, page[0], nil).Body.String())
