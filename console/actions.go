@@ -80,7 +80,7 @@ var actions = map[string]*action{
 		names: []string{"exchange", "alternate"}},
 	"exchange-delete": {label: "Delete", danger: true, on: []string{"exchange"}, may: manages("exchange"), command: ferry("exchange delete", "exchange"),
 		ask: askDeleteExchange, do: deleteExchange},
-	"bind": {label: "New binding", may: mayBind, command: ferry("exchange bind", "exchange", "destination"), ask: askBinding, do: bind,
+	"bind": {label: "Bind", may: mayBind, command: ferry("exchange bind", "exchange", "destination"), ask: askBinding, do: bind,
 		names: []string{"exchange", "destination"}},
 	"unbind": {label: "Delete", danger: true, on: []string{"exchange", "destination", "to-exchange", "key", "arguments"}, may: mayUnbind,
 		ask: askUnbind, do: unbind},

@@ -428,7 +428,7 @@ func managesExchanges(u user) {
 	require.NoError(u, err)
 	require.Equal(u, client.Exchange{Type: client.ExchangeTopic, Delayed: true}, e.Exchange)
 
-	u.press("New binding")
+	u.press("Bind")
 	u.fill("destination", "eu", "key", "eu.#", "arguments", "{")
 	u.refused("arguments", "write a JSON object")
 	u.fill("arguments", `{"a": "b"}`)
@@ -448,7 +448,7 @@ func managesExchanges(u user) {
 	u.click("#bindings td button", "Delete")
 	u.confirm("The binding is deleted")
 	require.Equal(u, []client.Binding{typed}, bindings())
-	u.click("#bindings button", "New binding")
+	u.click("#bindings button", "Bind")
 	u.fill("exchange", "shop")
 	u.confirm("“eu” is bound to “shop”")
 

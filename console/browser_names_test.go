@@ -102,7 +102,7 @@ func TestConsoleUsesTheNamesOfAMQP(t *testing.T) {
 	u.press("New exchange")
 	u.fill("exchange", "late orders")
 	u.confirm("The exchange “late orders” in vhost “shop” is created.")
-	u.press("New binding")
+	u.press("Bind")
 	u.fill("destination", "no such")
 	u.submit()
 	u.sees("dialog #failure", "“no such” in vhost “shop”")
@@ -131,7 +131,7 @@ func TestConsoleUsesTheNamesOfAMQP(t *testing.T) {
 	u.visit("queues?vhost=/")
 	u.sees("tbody", "failed.dlq")
 	u.visit("exchanges/amq.topic")
-	u.press("New binding")
+	u.press("Bind")
 	u.fill("destination", "failed.dlq")
 	u.confirm("“failed.dlq” is bound to “amq.topic”")
 }

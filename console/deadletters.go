@@ -23,6 +23,11 @@ type deadLettersData struct {
 	Jobs     []job
 }
 
+// HasGaps reports whether the title of an error has "…" in place of a number.
+func (d deadLettersData) HasGaps() bool {
+	return slices.ContainsFunc(d.Errors, func(e deadError) bool { return strings.Contains(e.Title, "…") })
+}
+
 type deadError struct {
 	*letters.Cause
 	Redrive, Edit []offer

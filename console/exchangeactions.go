@@ -124,12 +124,27 @@ func (c *caller) bindable(exchange string) (names []string) {
 	return names
 }
 
+const snsBindingNote = "A binding that is made here is no SNS subscription: its queue gets every message raw, whatever the key, and SNS does not list it. " +
+	"To subscribe a queue, use Subscribe of SNS: aws sns subscribe, with --protocol sqs and the endpoint of FerryMQ."
+
+// isSNSTopic reports whether the user can see that an exchange is a topic of SNS.
+func (t *task) isSNSTopic(exchange string) bool {
+	if !t.by.may(access.Any, exchange) {
+		return false
+	}
+	e, err := t.conn.Exchange(t.ctx, exchange)
+	return err == nil && status.IsSNSTopic(&e)
+}
+
 func askBinding(t *task) (*form.Form, error) {
 	to := nameField("destination", "To", "orders")
+	f := &form.Form{Title: "Bind", Text: "A binding passes the messages that match it from an exchange to a queue.", Submit: "Bind"}
 	if exchange := t.Text("exchange"); exchange != "" {
 		to.Listed, to.Placeholder = t.by.bindable(exchange), "choose a queue, or type a name"
+		if t.isSNSTopic(exchange) {
+			f.Text = snsBindingNote
+		}
 	}
-	f := &form.Form{Title: "New binding", Text: "A binding passes the messages that match it from an exchange to a queue.", Submit: "Bind"}
 	return f.Add(nameField("exchange", "From the exchange", "amq.topic"), to,
 		form.Field{Name: "key", Label: "Routing key", Help: "for a topic exchange, * matches one word and # any number of words; for x-consistent-hash, a weight such as 1"},
 		form.Field{Name: "to-exchange", Label: "To an exchange", Kind: form.Switch, Help: "the destination is an exchange, not a queue"},
@@ -143,7 +158,14 @@ func bind(t *task) (outcome, error) {
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
-	return done(t.by.title(b.Destination) + " is bound to " + t.by.title(b.Source) + "."), t.conn.Bind(t.ctx, b)
+	if err := t.conn.Bind(t.ctx, b); err != nil {
+		return outcome{}, err
+	}
+	text := t.by.title(b.Destination) + " is bound to " + t.by.title(b.Source) + "."
+	if t.isSNSTopic(b.Source) { // the form on the page of a queue could not warn
+		text += " This is no SNS subscription: it gets every message raw."
+	}
+	return done(text), nil
 }
 
 func parseArguments(text string) (table.Table, error) {

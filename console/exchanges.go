@@ -188,6 +188,9 @@ type exchangeData struct {
 	AlternateLink exchangeLink
 }
 
+// SNSBindingNote returns what a plain binding is for a topic of SNS.
+func (exchangeData) SNSBindingNote() string { return snsBindingNote }
+
 // exchangeLink is an exchange that a setting names. If it neither exists nor is missing, the user cannot know.
 type exchangeLink struct {
 	Name            string
@@ -260,6 +263,7 @@ type bindingRow struct {
 	ID     string // of its row, so that a refresh moves the row with its button
 	Offers []offer
 	Full   bool                    // its queue refuses messages
+	Paused bool                    // its queue is paused
 	SNS    *status.SNSSubscription // nil for another binding
 }
 
@@ -287,8 +291,9 @@ func (l bindingList) page(r *http.Request, c *caller, prefix string) bindingList
 	for i := range page.Rows {
 		on := bindingValues(&page.Rows[i].Binding)
 		page.Rows[i].ID, page.Rows[i].Offers = prefix+on.Encode(), c.offers(on, "unbind")
-		q := c.sampler.last().queue(page.Rows[i].Destination)
-		page.Rows[i].Full = q != nil && !page.Rows[i].ToExchange && q.Refuses()
+		if q := c.sampler.last().queue(page.Rows[i].Destination); q != nil && !page.Rows[i].ToExchange {
+			page.Rows[i].Full, page.Rows[i].Paused = q.Refuses(), q.Paused
+		}
 	}
 	return bindingList{page, errors.Join(l.Failure, err)}
 }

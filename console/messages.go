@@ -54,6 +54,16 @@ type messagesData struct {
 	Mistake string  // in Filter
 }
 
+// IsEmpty reports whether the queue has no message, which only a list without conditions can show.
+func (d *messagesData) IsEmpty() bool {
+	for _, values := range d.Filter {
+		if values[0] != "" {
+			return false
+		}
+	}
+	return d.Looked == 0
+}
+
 type messageRow struct {
 	client.BrowsedMessage
 	Path    string
@@ -179,6 +189,7 @@ func rowOf(queue string, m client.BrowsedMessage) messageRow {
 	}
 	if m.Death != nil {
 		row.Error = cmp.Or(shown(m.Death.Error), m.Death.Reason)
+		row.Failures = cmp.Or(m.Failures, m.Death.Failures) // a dead letter starts again at 0
 	} else if n := len(m.History); n > 0 {
 		row.Error = shown(m.History[n-1].Error)
 	}

@@ -51,7 +51,6 @@ type sampler struct {
 	// Only run uses these.
 	finder  finding.Finder
 	regular *sample // the last one in the histories
-	repairs repairs
 
 	mu      sync.Mutex
 	conn    *client.Conn // nil until it is connected
@@ -434,7 +433,7 @@ func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
 		status.AddSenders(asking, conn, next.unroutable)
 	}
 	next.linkUnroutable(asking, conn)
-	s.repairs = s.repairs.next(asking, conn, next)
+	next.unroutable = next.withoutRepaired(asking, conn)
 	next.found = s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
 		Drops: next.drops, Unroutable: next.unroutable, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
 	next.findings = finding.Rank(next.found)

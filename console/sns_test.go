@@ -75,3 +75,20 @@ func TestPagesShowTheDropsOfAStoppedSNSSubscription(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, e.Reasons[0].Text, "the subscription to the SNS topic events is stopped")
 }
+
+func TestPagesSayThatABindingIsNoSNSSubscription(t *testing.T) {
+	t.Parallel()
+	node := doortest.Start(t)
+	require.NoError(t, node.Conn.CreateQueue(t.Context(), "audit", client.QueueSettings{}))
+	require.NoError(t, node.Conn.PauseQueue(t.Context(), "audit"))
+	topic := node.SNS("CreateTopic", "Name", "events")
+	c := console.New(console.Options{Conn: node.Conn, Write: true})
+	defer c.Close()
+	assert.True(t, strings.Contains(awaitPage(t, c, "flow", "SNS topic"), "no subscriptions"), "the badge")
+	for _, path := range []string{"exchanges/events", "do/bind?exchange=events"} {
+		require.Regexp(t, "no SNS subscription.*aws sns subscribe", request(c, path, nil).Body.String(), path)
+	}
+	require.NotContains(t, awaitPage(t, c, "do/bind?exchange=amq.topic", "Routing key"), "SNS")
+	node.Subscribe(topic, "audit")
+	awaitPage(t, c, "exchanges/events", ">queue paused<")
+}

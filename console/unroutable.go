@@ -5,68 +5,58 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 )
 
-// repairs follows the exchanges with unroutable messages from sample to sample, by name.
-type repairs map[string]repair
-
-type repair struct {
-	dropped     time.Time // when the last message was unroutable
-	before, now int       // bindings in the sample before that message, and in the last sample
-	done        bool
-}
-
-// next removes the exchanges that have got a binding for their unroutable messages from s.unroutable, and
-// the links to deleted exchanges. It returns the repairs for the next sample.
-func (last repairs) next(ctx context.Context, conn *client.Conn, s *sample) repairs {
-	next := repairs{}
-	var open []status.Unroutable
+// withoutRepaired returns the unroutable messages of a sample, except those that a binding is known to match now.
+func (s *sample) withoutRepaired(ctx context.Context, conn *client.Conn) (open []status.Unroutable) {
 	for _, u := range s.unroutable {
-		r, known := last[u.Name]
-		again := !u.Last.Equal(r.dropped)
-		if strings.HasPrefix(u.Page, "exchanges/") && (again || !r.done) {
+		if strings.HasPrefix(u.Page, "exchanges/") || (u.Page == "" && s.traffic.byName != nil) {
 			switch e, err := conn.Exchange(ctx, u.Name); {
 			case errors.Is(err, client.ErrNotFound):
-				u.Page = ""
+				_, err = conn.Topic(ctx, u.Name)
+				u.Page, u.Missing = "", errors.Is(err, client.ErrNotFound)
 			case err == nil:
-				if !known {
-					r.before = e.Bindings
-				} else if again {
-					r.before = r.now
+				var repaired bool
+				if repaired, u.Checked = checkRepair(ctx, conn, &e, u); repaired {
+					continue
 				}
-				r.dropped, r.now, known, again = u.Last, e.Bindings, true, false
-				r.done = isRepaired(ctx, conn, &e, u.Keys(), r.now > r.before)
+				u.Type = e.Type
 			}
 		}
-		if known {
-			next[u.Name] = r
-		}
-		if again || !r.done {
-			open = append(open, u)
-		}
+		open = append(open, u)
 	}
-	s.unroutable = open
-	return next
+	return open
 }
 
-// isRepaired reports whether each key of the unroutable messages matches a binding now. If the keys are not
-// known, or the exchange ignores them, a new binding counts as the repair.
-func isRepaired(ctx context.Context, conn *client.Conn, e *client.ExchangeInfo, keys []string, hasNewBinding bool) bool {
-	if len(keys) == 0 || !routesByKey(e.Type) {
-		return hasNewBinding
+// checkRepair reports whether the unroutable messages would reach a queue now, and whether that answer is certain.
+// It does not compare headers, and does not follow messages into other exchanges.
+func checkRepair(ctx context.Context, conn *client.Conn, e *client.ExchangeInfo, u status.Unroutable) (repaired, certain bool) {
+	fanout, keys := e.Type == client.ExchangeFanout, u.Keys()
+	if !fanout && !routesByKey(e.Type) {
+		return false, false
 	}
-	// After an error, the other bindings do not count.
+	hasKeys := len(keys) > 0 && !slices.ContainsFunc(u.Senders, func(sender client.Use) bool { return sender.MoreKeys })
+	// After an error, the other bindings count as hidden.
 	bindings, _, _ := collect(conn.Bindings(ctx, client.BindingFilter{Source: e.Name}), func(b client.BindingInfo) client.BindingInfo { return b })
+	certain = (fanout || hasKeys) && len(bindings) == e.Bindings && e.Alternate == ""
 	for _, b := range bindings {
-		if !b.Stopped && (!b.ToExchange || hasNewBinding) { // an older binding to an exchange has led to no queue
+		switch {
+		case b.Stopped:
+		case b.ToExchange:
+			certain = false
+		case fanout, e.Type == client.ExchangeTopic && b.Key == "#":
+			return true, true
+		default:
 			keys = slices.DeleteFunc(keys, func(key string) bool { return keyMatches(e.Type, b.Key, key) })
 		}
 	}
-	return len(keys) == 0
+	if !fanout && hasKeys && len(keys) == 0 {
+		return true, true
+	}
+	return false, certain
 }
 
 func routesByKey(t client.ExchangeType) bool {

@@ -6,11 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 func TestAFindingOfUnroutableMessagesEndsWithItsRepair(t *testing.T) {
@@ -37,7 +39,7 @@ func TestAFindingOfUnroutableMessagesEndsWithItsRepair(t *testing.T) {
 		page := html.UnescapeString(request(c, "", nil).Body.String())
 		return !strings.Contains(page, "“fan”") && !strings.Contains(page, "“whole”")
 	}, time.Minute, 100*time.Millisecond)
-	require.NotContains(t, awaitPage(t, c, "", "“half” has dropped 2", "“gone” has dropped 2"), "/console/exchanges/gone")
+	require.NotContains(t, awaitPage(t, c, "", "“half” has dropped 2", "“gone” has dropped 2", "It does not exist"), "/console/exchanges/gone")
 }
 
 func TestNoLinkLeadsToAMissingExchange(t *testing.T) {
@@ -59,4 +61,37 @@ func TestNoLinkLeadsToAMissingExchange(t *testing.T) {
 	for _, path := range pages {
 		awaitPage(t, c, path, link)
 	}
+}
+
+func TestAFindingOfUnroutableMessagesEndsOnlyOnEvidence(t *testing.T) {
+	t.Parallel()
+	node, ctx := doortest.StartSecure(t), t.Context()
+	require.NoError(t, node.Conn.CreateQueue(ctx, "bills", client.QueueSettings{}))
+	bind := func(exchange, key string) {
+		require.NoError(t, node.Conn.Bind(ctx, client.Binding{Source: exchange, Destination: "bills", Key: key}))
+	}
+	for name, kind := range map[string]client.ExchangeType{"keyed": client.ExchangeDirect, "fan": client.ExchangeFanout, "all": client.ExchangeTopic, "last": client.ExchangeFanout} {
+		_, err := node.Conn.CreateExchange(ctx, name, client.Exchange{Type: kind})
+		require.NoError(t, err)
+		_, err = node.Conn.Route(ctx, client.Route{Exchange: name, Keys: []string{"a"}})
+		require.ErrorIs(t, err, client.ErrUnroutable)
+	}
+	bind("fan", "")
+	bind("all", "#")
+	all := []string{access.All}
+	blind := node.Connect(client.WithCredentials(node.Credentials(node.AddUser(&access.User{Name: "blind", Consume: all, Manage: all, Publish: all}))))
+	c := console.New(console.Options{Conn: blind})
+	defer c.Close()
+	page := awaitPage(t, c, "", "“keyed” has dropped 1", "“last” has dropped 1")
+	assert.False(t, strings.Contains(page, "“fan”") || strings.Contains(page, "“all”"), "they were repaired before the console began")
+
+	bind("keyed", "wrong")
+	bind("last", "")
+	require.Eventually(t, func() bool {
+		page = html.UnescapeString(request(c, "", nil).Body.String())
+		return !strings.Contains(page, "“last”")
+	}, time.Minute, 100*time.Millisecond)
+	require.Contains(t, page, "“keyed” has dropped 1")
+	require.Contains(t, page, "cannot tell")
+	awaitPage(t, c, "exchanges/keyed", "cannot tell")
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -37,30 +38,47 @@ func unroutableMessages(s *Sample) (all []Finding) {
 	for _, u := range s.Unroutable {
 		f := Finding{Harm: Notice, Key: unroutable.id + " " + u.Name, Link: cmp.Or(u.Page, "dead#drops"), kind: unroutable, subject: s.title(u.Name), messages: u.Messages}
 		f.Title, f.Aside = f.subject+" has dropped "+words.Plural(u.Messages, "unroutable message"), words.Last(s.At.Sub(u.Last))
-		f.Detail = "No binding or subscription matches them."
-		f.Remedy = "Correct the sender's routing key, or bind a queue for it. An alternate exchange can keep such messages."
-		if u.ByDefault() {
-			f.Detail, f.Remedy = "Their routing key names no queue.", "Correct the queue's name in the sender, or create that queue."
-		}
+		f.Detail, f.Remedy = unroutableAdvice(u)
+		f.Remedy += " " + u.Ends()
 		for i, sender := range u.Senders[:min(len(u.Senders), membersMax)] {
 			if i == 0 {
-				f.Aside = sentKeys(sender) + " · " + f.Aside
+				f.Aside = sentBy(u, sender) + " · " + f.Aside
 			}
-			f.Detail += "\n" + sentKeys(sender) + ", " + words.Last(s.At.Sub(sender.Last))
+			f.Detail += "\n" + sentBy(u, sender) + ", " + words.Last(s.At.Sub(sender.Last))
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// sentKeys names a sender and its routing keys.
-func sentKeys(u client.Use) string {
+// unroutableAdvice returns why messages have reached no queue, and what to do about it.
+func unroutableAdvice(u status.Unroutable) (cause, advice string) {
+	const noMatch, alternate = "No binding or subscription matched them.", " An alternate exchange can keep such messages."
+	switch {
+	case u.ByDefault():
+		return "Their routing key names no queue.", "Correct the queue's name in the sender, or create that queue."
+	case u.Missing:
+		return "It does not exist now.", "If a program still sends to it, create it, or correct the name in the sender."
+	case u.Type == client.ExchangeFanout:
+		return "No binding led to a queue.", "Bind a queue to it." + alternate
+	case u.Type == client.ExchangeHeaders:
+		return noMatch, "Correct the sender's headers, or bind a queue for them." + alternate
+	}
+	return noMatch, "Correct the sender's routing key, or bind a queue for it." + alternate
+}
+
+// sentBy names a sender, and its routing keys if they matter.
+func sentBy(u status.Unroutable, sender client.Use) string {
+	from := "from " + words.Name(sender.Service.String())
+	if u.IgnoresKeys() {
+		return from
+	}
 	var keys []string
-	for _, key := range u.Keys {
+	for _, key := range sender.Keys {
 		keys = append(keys, words.Quote(key))
 	}
-	if u.MoreKeys {
+	if sender.MoreKeys {
 		keys = append(keys, "…")
 	}
-	return "key " + strings.Join(keys, ", ") + " from " + words.Name(u.Service.String())
+	return "key " + strings.Join(keys, ", ") + " " + from
 }

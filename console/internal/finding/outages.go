@@ -74,7 +74,8 @@ func (o *Outages) Findings(members []client.MemberInfo, now time.Time) (all []Fi
 			length := words.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
 			all = append(all, Finding{Harm: Degraded, Key: "outage " + m.ServerID, Link: clusterPage,
 				kind: kind{"outage", "nodes were unavailable in the last minutes"}, subject: words.Name(m.Node),
-				Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + words.Ago(now.Sub(x.until)),
+				Title:  "Node " + m.Node + " was unavailable for about " + length,
+				Aside:  "it returned " + words.Ago(now.Sub(x.until)),
 				Remedy: "If you did not restart it, look for the cause in its log.", Command: remedy.Ferry("cluster status")})
 		}
 	}

@@ -253,6 +253,9 @@ func (d *drawing) hub(b *Box, n *node) {
 		b.Link = "exchanges/" + words.Path(x.Name)
 		if x.Bindings == 0 && x.Alternate == "" && len(n.out) == 0 {
 			s := status.State{Text: "no bindings", Class: status.Notice}
+			if status.IsSNSTopic(x) {
+				s.Text = "no subscriptions"
+			}
 			if len(n.in) > 0 {
 				s.Class = status.Blocked
 			}

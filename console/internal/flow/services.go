@@ -51,9 +51,9 @@ func (p *program) note() string {
 	case p.polls:
 		return "polling"
 	case p.silent < time.Minute: // such as PHP, which has a connection only while it publishes
-		return fmt.Sprintf("%.0f s ago", p.silent.Seconds())
+		return fmt.Sprintf("%.0fs ago", p.silent.Seconds())
 	}
-	return fmt.Sprintf("%.0f min ago", p.silent.Minutes())
+	return fmt.Sprintf("%.0fm ago", p.silent.Minutes())
 }
 
 // receipt says that a service receives from a queue, or did so recently.

@@ -139,7 +139,7 @@ func TestReplicasFoldIntoOneBox(t *testing.T) {
 	p := s.draw(Scope{})
 	require.Len(t, p.places(), 8)
 	require.True(t, p.Unnamed)
-	for _, box := range []string{"payment 200 replicas", "shop at 200 hosts 200 replicas", "worker-0 and others 200 replicas", "web 3 replicas", "mobile 3 s ago"} {
+	for _, box := range []string{"payment 200 replicas", "shop at 200 hosts 200 replicas", "worker-0 and others 200 replicas", "web 3 replicas", "mobile 3s ago"} {
 		require.Contains(t, strings.Join(p.texts(), " "), box)
 	}
 }

@@ -19,6 +19,27 @@ type Unroutable struct {
 	client.DropInfo
 	Senders []client.Use // empty if they are not known
 	Page    string       // of the exchange or topic, relative to the console; "" if it has none
+
+	Type    client.ExchangeType // direct if it is no exchange, or was not read
+	Missing bool                // no exchange or topic has this name
+	Checked bool                // the console knows enough to see a repair
+}
+
+// Ends says when the console stops showing the messages.
+func (u Unroutable) Ends() string {
+	const late = "15 minutes after the last such message."
+	switch {
+	case u.Missing:
+		return "This notice ends " + late
+	case u.Checked:
+		return "This notice ends when a binding to a queue matches them, or " + late
+	}
+	return "The console cannot tell whether such messages would reach a queue now. So this notice can outlast the repair, and ends " + late
+}
+
+// IgnoresKeys reports whether the routing keys have no effect in its exchange.
+func (u Unroutable) IgnoresKeys() bool {
+	return u.Type == client.ExchangeFanout || u.Type == client.ExchangeHeaders
 }
 
 // DefaultExchange routes a message to the queue that its key names.

@@ -58,7 +58,7 @@ func Ago(d time.Duration) string {
 	if d < time.Second {
 		return "a moment ago"
 	}
-	return About(d) + " ago"
+	return About(d.Round(time.Second)) + " ago"
 }
 
 // Last returns how long ago the last of some events happened, for the end of a line.

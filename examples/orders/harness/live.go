@@ -34,7 +34,8 @@ const menu = `Type a letter and Enter:
   l  the leader is killed
 `
 
-const repairHint = `         To repair it, open checkout.dlq there, press Edit, save this body, and press Redrive:
+const repairHint = `         To repair it, open checkout.dlq there, and press Edit on the letter of order %d, whose body begins like this one.
+         Save this body in that letter only, and press Redrive:
          `
 
 var errAborted = errors.New("stopped without an audit")
@@ -166,7 +167,7 @@ func (l *live) order(ctx context.Context, rng *rand.Rand) error {
 	p := placement{order: o, body: orders.JSON(o)}
 	if l.poison > 0 {
 		l.poison--
-		l.say("order %d is poison; in a few seconds, see its dead letter at %s\n%s%s", o.ID, l.page("dead"), repairHint, p.body)
+		l.say("order %d is poison; in a few seconds, see its dead letter at %s\n"+repairHint+"%s", o.ID, l.page("dead"), o.ID, p.body)
 		p.poison()
 	}
 	return l.customers.place(ctx, p)
