@@ -640,9 +640,11 @@ func restoreReleased(r *recording) {
 	for _, args := range [][]string{{"backup", "show", path}, {"backup", "restore", path, "--access"}} {
 		got := ferry(t, map[string]string{"FERRY_URL": r.node.url}, "", args...)
 		// On a slow machine, the restored users end this anonymous login between two requests for the result.
-		if !strings.Contains(got.err, "outcome unknown: this login has ended") {
-			require.Equal(t, ExitOK, got.code, got.err)
+		want := ExitOK
+		if strings.Contains(got.err, "outcome unknown: this login has ended") {
+			want = ExitUnknown
 		}
+		require.Equal(t, want, got.code, got.err)
 	}
 	r.awaitNewestVersion()
 	r.requireLists()
