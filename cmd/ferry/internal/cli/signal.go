@@ -45,8 +45,8 @@ func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 // would end the process in silence, before it has stopped its commands or nodes.
 func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
-// outliveReaders is the first step of a command that runs nodes, which go on when nobody reads their output.
-// It comes before the first step of all commands, which may print a note.
+// outliveReaders keeps the nodes of a command running after its output pipe has closed.
+// It runs before the root's PersistentPreRunE, which may already print a note.
 func outliveReaders(c *cobra.Command, args []string) error {
 	surviveBrokenPipes()
 	return c.Root().PersistentPreRunE(c, args)
