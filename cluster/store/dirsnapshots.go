@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -97,6 +99,8 @@ const (
 	// write the whole snapshot at its end, and every fsync of the log would wait, long
 	// enough to lose leadership.
 	flushEvery = 4 << 20
+
+	idAttempts = 100 // of Create, one in each millisecond
 )
 
 // dirSnapshots adds the missing fsyncs of directories and a missing checksum
@@ -116,6 +120,7 @@ type dirSnapshots struct {
 	logger   *slog.Logger
 	library  hclog.Logger // for raft.FileSnapshotStore
 	reserve  *Reserve     // gives up space for snapshots when the disk is full
+	lastID   atomic.Value // of the last snapshot that was begun, which may not be in dir yet
 }
 
 func openDirSnapshots(o Options) (*dirSnapshots, error) {
@@ -177,19 +182,30 @@ func (s *dirSnapshots) RemoveBefore(index uint64) error {
 	return err
 }
 
-// Create implements raft.SnapshotStore.
+// Create implements raft.SnapshotStore. The library makes an ID of the term, the index and the millisecond,
+// and a fast disk takes two snapshots of one index in that time. Create then waits for a new ID.
 func (s *dirSnapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
-	s.reserve.ensure(0, forSnapshots) // on a full disk, frees a little space for the directories
-	tmp, err := os.MkdirTemp(s.dir, "new-*"+tmpSuffix)
-	if err != nil {
-		return nil, err
+	for range idAttempts {
+		s.reserve.ensure(0, forSnapshots) // on a full disk, frees a little space for the directories
+		tmp, err := os.MkdirTemp(s.dir, "new-*"+tmpSuffix)
+		if err != nil {
+			return nil, err
+		}
+		k := &dirSink{store: s, tmp: tmp}
+		if err := k.create(version, index, term, conf, confIndex, trans); err != nil {
+			return nil, errors.Join(err, os.RemoveAll(tmp))
+		}
+		taken, err := exists(filepath.Join(s.dir, k.ID()))
+		if s.lastID.Swap(k.ID()) != k.ID() && !taken && err == nil {
+			return k, nil
+		}
+		if err := errors.Join(err, k.Cancel()); err != nil {
+			return nil, err
+		}
+		time.Sleep(time.Millisecond)
 	}
-	k := &dirSink{store: s, tmp: tmp}
-	if err := k.create(version, index, term, conf, confIndex, trans); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(tmp))
-	}
-	return k, nil
+	return nil, errors.New("the snapshot gets no new ID, because the clock stands still")
 }
 
 // dirSink writes a snapshot, and flushes it at regular intervals.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -205,4 +206,31 @@ func TestRemovedSnapshotDoesNotCountAfterAPowerLoss(t *testing.T) {
 	r.take()
 	require.NoError(t, s.Snapshots().(*snapshots).RemoveBefore(30))
 	require.Contains(t, r.take(), snapshotsDir)
+}
+
+// The library names a snapshot by its term, its index and the millisecond. A fast disk takes two in that time.
+func TestSnapshotsOfOneMillisecondGetTheirOwnIDs(t *testing.T) {
+	o := options(t.TempDir(), LogStoreWAL)
+	o.SnapshotsRetained = 4
+	s := open(t, o)
+	_, trans := raft.NewInmemTransport("")
+	ids := map[string]bool{}
+	for range 2 { // the clock of each round begins at the same time, like one that was set back
+		synctest.Test(t, func(t *testing.T) {
+			var sinks []raft.SnapshotSink
+			for range 2 {
+				sink, err := s.Snapshots().Create(1, 9, 3, raft.Configuration{}, 1, trans)
+				require.NoError(t, err)
+				sinks = append(sinks, sink)
+			}
+			for _, sink := range sinks {
+				require.NoError(t, sink.Close())
+				ids[sink.ID()] = true
+			}
+		})
+	}
+	metas, err := s.Snapshots().List()
+	require.NoError(t, err)
+	require.Len(t, metas, 4)
+	require.Len(t, ids, 4)
 }
