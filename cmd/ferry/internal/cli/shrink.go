@@ -243,14 +243,28 @@ func (a *app) shrink(ctx context.Context, conn *client.Conn, names []string, p s
 		if ctx.Err() != nil && err != nil {
 			return fmt.Errorf("interrupted: moves that have begun go on, and this command does the rest if you run it again: %w", ctx.Err())
 		}
-		if code := exitCode(err); (code != ExitUnavailable && code != ExitUnknown) || attempt == shrinkAttempts {
+		if !mayPass(err) || attempt == shrinkAttempts {
 			return err
 		}
 		a.say("Trying again: %s", plainText(oneLine(err)))
+		time.Sleep(shrinkPoll)
 		if p, err = a.awaitShrinkPlan(ctx, conn, names); err != nil {
 			return err
 		}
 	}
+}
+
+// leaderStepError is the error of a step that needs the leaders of shards. Its conflict may be an election that
+// began after the plan was made. The conflict of a drain is final: the operator may have undone the drain.
+type leaderStepError struct{ error }
+
+func (e leaderStepError) Unwrap() error { return e.error }
+
+// mayPass reports whether a new plan may get past the error of a step.
+func mayPass(err error) bool {
+	_, needsLeaders := errors.AsType[leaderStepError](err)
+	code := exitCode(err)
+	return code == ExitUnavailable || code == ExitUnknown || (needsLeaders && errors.Is(err, client.ErrConflict))
 }
 
 func (a *app) followShrinkPlan(ctx context.Context, conn *client.Conn, p shrinkPlan) error {
@@ -261,7 +275,7 @@ func (a *app) followShrinkPlan(ctx context.Context, conn *client.Conn, p shrinkP
 			return conn.SetShardReplicas(ctx, shard, p.replicas[shard], o)
 		})
 		if err != nil {
-			return err
+			return leaderStepError{err}
 		}
 	}
 	if p.drains {
@@ -285,7 +299,7 @@ func (a *app) followShrinkPlan(ctx context.Context, conn *client.Conn, p shrinkP
 		}
 		// A name would be refused if an earlier server of the node was removed within a day.
 		if _, err := conn.RemoveServer(ctx, s.ServerID); err != nil {
-			return err
+			return leaderStepError{err}
 		}
 	}
 	return nil

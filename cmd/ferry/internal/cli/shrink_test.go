@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // In these tests a node is one letter, and the cluster has the nodes a to e.
@@ -65,6 +67,42 @@ func TestShrinkIsPlannedOrRefusedBeforeAnyChange(t *testing.T) {
 			for shard, want := range c.replicas {
 				require.Equal(t, want, p.replicas[shard], shard)
 			}
+		})
+	}
+}
+
+// A shard can lose its leader between the plan and a step, for example because a leaving node has just died.
+func TestShrinkPlansAgainAfterAnElection(t *testing.T) {
+	var (
+		election body = transport.Errorf(api.CodeConflict, "shard main has no leader")
+		gone     body = transport.Errorf(api.CodeNotFound, "no such node")
+		changed       = shardReply(transport.ShardReply{})
+		server   body = marshaled{transport.ControlReply{ServerID: "n4-0a"}}
+		removal       = []body{changed, changed, server, server}
+		refusal       = []body{changed, changed, server, election}
+	)
+	drained, tooMany := twoShards(), twoShards()
+	drained.Shards = drained.Shards[:1]
+	tooMany.Shards[1].Replicas = 5
+	for name, c := range map[string]struct {
+		layout  *transport.ShardList
+		replies []body
+		failure string
+	}{
+		"fewer replicas":    {layout: tooMany, replies: []body{election, changed, gone, gone, server, server}},
+		"a removal":         {layout: drained, replies: slices.Concat(refusal, removal)},
+		"a lasting refusal": {layout: drained, replies: slices.Repeat(refusal, shrinkAttempts), failure: "shard main has no leader"},
+		"an undone drain":   {layout: twoShards(), replies: []body{changed, changed}, failure: "undone"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := shardedNode(t, c.layout, c.replies...)
+			if c.failure == "" {
+				require.Contains(t, n.run(ExitOK, "", "cluster", "shrink", "n4").out, "node n4 removed")
+			} else {
+				require.Contains(t, n.run(ExitRefused, "", "cluster", "shrink", "n4").err, c.failure)
+			}
+			require.Len(t, n.controlKinds(), len(c.replies))
 		})
 	}
 }
