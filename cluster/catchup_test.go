@@ -58,7 +58,10 @@ func (f *laggard) awaitSnapshot() {
 func (f *laggard) installTwo(between func()) {
 	f.sim.start(f.host)
 	f.awaitSnapshot()
-	time.Sleep(time.Minute + time.Second) // the leader keeps its log for so long
+	// The leader keeps its log for a minute, and forgets the follower with its next snapshot. Until
+	// then, entries that are sent late would begin that minute again.
+	time.Sleep(time.Minute + time.Second)
+	require.NoError(f.sim.t, f.sim.leader().Group(0).Snapshot())
 	f.refuseEntries(errBrokenDisk)
 	between()
 	f.sim.cutLog(f.sim.leader())

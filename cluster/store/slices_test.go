@@ -15,31 +15,38 @@ func TestBoltDeletesOldEntriesInTheBackground(t *testing.T) {
 	const n = 8 * sliceEntries
 	dir := t.TempDir()
 	s, f := openFaulty(t, options(dir, LogStoreBolt))
-	slices := make(chan struct{}, 100)
-	f.delete = func(uint64, uint64) error {
-		<-slices
+	// The disk is slow in the background until the new entries are stored. Each slice takes longer than
+	// the one before, so that a busy machine has seconds to run the goroutine that stores them.
+	storing, stored := make(chan struct{}), make(chan struct{})
+	delay := 10 * time.Millisecond
+	f.delete = func(from, _ uint64) error {
+		if from == 1 {
+			return nil
+		}
+		<-storing
+		select {
+		case <-stored:
+		case <-time.After(delay):
+			delay *= 3
+		}
 		return nil
 	}
 	log := s.Log()
 	require.NoError(t, log.StoreLogs(entries(1, n)))
 	snapshot(t, s, n-10, 3)
 
-	slices <- struct{}{}
 	require.NoError(t, log.DeleteRange(1, n-20)) // returns after the first part
 	first, err := log.FirstIndex()
 	require.NoError(t, err)
 	require.Equal(t, uint64(sliceEntries+1), first)
 
-	go func() {
-		time.Sleep(10 * time.Millisecond)
-		for range 3 {
-			slices <- struct{}{}
-		}
-	}()
+	storing <- struct{}{} // the background deletion has begun
+	close(storing)
 	require.NoError(t, log.StoreLogs(entries(n+1, n+5)))
-	for range 50 {
-		slices <- struct{}{}
-	}
+	first, err = log.FirstIndex()
+	require.NoError(t, err)
+	require.Less(t, first, uint64(n-19), "the new entries waited for the whole deletion")
+	close(stored)
 	s.sliced.running.Wait()
 	requireEntries(t, log, n-19, n+5)
 

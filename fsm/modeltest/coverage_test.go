@@ -132,8 +132,9 @@ func (c *coverage) see(is bool, what string) {
 	}
 }
 
-// roundsMax limits how often a test runs its histories to reach everything.
-const roundsMax = 20
+// roundsMax limits how often a test runs its histories to reach everything. Ten rounds are usual,
+// because chance must give each machine version a whole history.
+const roundsMax = 80
 
 // checkUntil checks random histories, and more of them while chance has left a count below its floor.
 func checkUntil(t *testing.T, reached func() bool, history func(*rapid.T)) {

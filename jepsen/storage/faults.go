@@ -172,7 +172,9 @@ func (in *injector) absence(ctx context.Context, f Fault, m *machine, middle fun
 			return bite, err
 		}
 	}
-	if !in.quiet { // during a restore it has missed the whole backlog
+	first := in.run.Plan.First
+	replaced := first.Kind == Replace && first.Node == f.Node
+	if !in.quiet && !replaced { // during a restore or a replacement, it may lack the whole backlog
 		if err := m.disk.leave(max((m.disk.used()-m.Reserve())/2, in.run.Plan.published()+alarmRoom)); err != nil {
 			return bite, err
 		}

@@ -25,6 +25,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -36,6 +37,7 @@ type recording struct {
 	node          *oneNode
 	api, amqp     string   // addresses of the node
 	restored      bool     // from the backup, which has neither leases nor the messages of memory queues
+	recovered     bool     // by ferry cluster recover
 	newShards     []string // into which the backup is split
 }
 
@@ -543,10 +545,25 @@ func TestReleasedDataFoldersOpen(t *testing.T) {
 				r := unpack(t, commit, store)
 				got := ferry(t, nil, "", "cluster", "recover", "--force", "--data", filepath.Join(r.directory, store))
 				require.Equal(t, ExitOK, got.code, got.err)
+				r.recovered = true
 				openReleased(r)
 			})
 		}
 	}
+}
+
+// awaitRecovery waits until the new generation of the shard main is open. With no lost node, the old
+// generation may lead for a moment before, and main has no leader between the two.
+func (r *recording) awaitRecovery() {
+	r.t.Helper()
+	require.EventuallyWithT(r.t, func(t *assert.CollectT) {
+		var c view.Cluster
+		got := r.as("ops", "cluster", "status", "-o", "json")
+		require.NoError(t, json.Unmarshal([]byte(got.out), &c), got.err)
+		require.NotEmpty(t, c.Shards)
+		main := c.Shards[0]
+		require.True(t, main.Generation > 0 && main.State == transport.ShardOpen && main.Leader != "", "%+v", main)
+	}, time.Minute, 50*time.Millisecond)
 }
 
 // awaitNewestVersion waits until every shard has a leader and the newest machine version.
@@ -574,6 +591,9 @@ func openReleased(r *recording) {
 	r.node.args = append(r.node.args, "--node", "n1", "--data", filepath.Join(r.directory, r.store), "--log-store", r.store)
 	for _, check := range []func(){r.requireLists, r.requireContents} { // the second start reads what this build has written
 		p := r.node.start(t)
+		if r.recovered && r.hasShards() {
+			r.awaitRecovery()
+		}
 		r.awaitNewestVersion()
 		check()
 		require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
