@@ -17,7 +17,7 @@ import (
 func pageOf(t *testing.T, name string, data any) string {
 	t.Helper()
 	var b bytes.Buffer
-	require.NoError(t, parsePages()[name].ExecuteTemplate(&b, "layout.html", view{Page: name, Data: data}))
+	require.NoError(t, parsePage(name).ExecuteTemplate(&b, "layout.html", view{Page: name, Data: data}))
 	return b.String()
 }
 

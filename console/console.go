@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/subtle"
-	"html/template"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -58,7 +57,6 @@ type Console struct {
 	samplers *samplers
 	jobs     jobs
 	reports  reports
-	pages    map[string]*template.Template
 	handler  http.Handler
 }
 
@@ -67,7 +65,6 @@ func New(o Options) *Console {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	c := &Console{o: o}
 	c.samplers = startSamplers(&c.o)
-	c.pages = parsePages()
 	mux := http.NewServeMux()
 	for pattern, handler := range c.routes() {
 		mux.Handle(pattern, handler)

@@ -15,7 +15,7 @@ import (
 
 // BenchmarkFlowPage writes the page for 10,000 queues behind 100 exchanges.
 func BenchmarkFlowPage(b *testing.B) {
-	c := &caller{console: &Console{pages: parsePages()}, sampler: newSampler(&Options{}, "", nil)}
+	c := &caller{console: &Console{}, sampler: newSampler(&Options{}, "", nil)}
 	s, w := &sample{}, &wiring{until: time.Now().Add(time.Hour)}
 	for i := range 10_000 {
 		name := fmt.Sprintf("q%05d", i)

@@ -102,8 +102,7 @@ func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v vi
 		v.Nav = "queues"
 	}
 	var b bytes.Buffer
-	page := template.Must(c.pages[v.Page].Clone()) // only copies are executed, so it cannot fail
-	if err := page.Funcs(v.functions).ExecuteTemplate(&b, "layout.html", v); err != nil {
+	if err := parsePage(v.Page).Funcs(v.functions).ExecuteTemplate(&b, "layout.html", v); err != nil {
 		c.o.Logger.Error("console", "page", r.URL.Path, "err", err)
 		http.Error(w, "The page could not be written. The log of the node says why.", http.StatusInternalServerError)
 		return

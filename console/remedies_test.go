@@ -32,7 +32,7 @@ var plainRequest = httptest.NewRequest("GET", Path, nil)
 func render(t *testing.T, v view) string {
 	t.Helper()
 	var b bytes.Buffer
-	require.NoError(t, parsePages()[v.Page].ExecuteTemplate(&b, "layout.html", v))
+	require.NoError(t, parsePage(v.Page).ExecuteTemplate(&b, "layout.html", v))
 	return html.UnescapeString(b.String())
 }
 

@@ -6,7 +6,7 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
-	"strings"
+	"sync"
 	"time"
 )
 
@@ -36,14 +36,13 @@ func serveJoined(name, pattern string) http.HandlerFunc {
 	}
 }
 
-func parsePages() map[string]*template.Template {
-	pages := map[string]*template.Template{}
-	base := template.Must(template.New("layout.html").Funcs(functions).Funcs(new(caller).nameFunctions()).ParseFS(web, "web/layout.html", "web/parts/*.html"))
-	files, _ := fs.Glob(web, "web/*.html")
-	for _, file := range files {
-		if name := strings.TrimSuffix(strings.TrimPrefix(file, "web/"), ".html"); name != "layout" {
-			pages[name] = template.Must(template.Must(base.Clone()).ParseFS(web, file))
-		}
-	}
-	return pages
+// sharedTemplates are the layout and the parts. Only copies of them are executed.
+var sharedTemplates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("layout.html").Funcs(functions).Funcs(new(caller).nameFunctions()).ParseFS(web, "web/layout.html", "web/parts/*.html"))
+})
+
+// parsePage returns the template of a page for one request. Keeping all of them would take 4 MiB, which a small
+// node needs for its messages.
+func parsePage(name string) *template.Template {
+	return template.Must(template.Must(sharedTemplates().Clone()).ParseFS(web, "web/"+name+".html"))
 }
