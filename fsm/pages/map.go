@@ -122,6 +122,9 @@ func (m *Map[V]) PopMin() (key uint64, v V, ok bool) {
 // Scan visits the keys in order until visit returns false. The map must not be changed
 // meanwhile.
 func (m *Map[V]) Scan(visit func(key uint64, v V) bool) {
+	if m.count == 0 { // an iterator is allocated on the heap
+		return
+	}
 	for it, more := m.from(0); more; more = it.Next() {
 		if !visit(it.Key(), it.Value()) {
 			return

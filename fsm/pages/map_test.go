@@ -128,3 +128,11 @@ func TestPagesAreUsedAgain(t *testing.T) {
 		t.Errorf("%v allocations for %d keys that come and go", n, perPage)
 	}
 }
+
+// A snapshot scans the returned messages of each group, and most groups have none.
+func TestScanOfAnEmptyMapMakesNoGarbage(t *testing.T) {
+	var m Map[int]
+	if n := testing.AllocsPerRun(10, func() { m.Scan(func(uint64, int) bool { return true }) }); n != 0 {
+		t.Fatalf("%v allocations", n)
+	}
+}
