@@ -79,7 +79,7 @@ func TestHeapAlarm(t *testing.T) {
 		const limit = 800
 		var live atomic.Int64
 		b := startBroker(t, "a", newLeading(t, "a"), nil, func(o *Options) {
-			o.Heap = func(int64) (int64, int64) { return live.Load(), limit }
+			o.Heap = func(int64, int64) (int64, int64) { return live.Load(), limit }
 		})
 		c := attached(t, b, 1)
 		c.create("q")

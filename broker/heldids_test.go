@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -17,8 +18,8 @@ import (
 
 var remembering = client.QueueSettings{Dedup: 30 * time.Second, DedupCapacity: 1000}
 
-func heapOf(live int64) func(int64) (int64, int64) {
-	return func(int64) (int64, int64) { return live, 160_000 }
+func heapOf(live int64) func(int64, int64) (int64, int64) {
+	return func(int64, int64) (int64, int64) { return live, 160_000 }
 }
 
 // idsTest runs a test on a node of 160,000 bytes, whose alarm begins at 120,000. heap sets its live data.
@@ -67,11 +68,11 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
 			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
 			s.a.monitor.noteHeap(heapOf(alarm-2000), false)
-			require.NoError(t, send("payments"), "the copies of a snapshot are planned already")
+			require.NoError(t, send("payments"), "a brief peak holds nobody")
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)
 
-			heap(alarm - 15_000) // a snapshot would copy 80 bytes of each ID
+			heap(alarm - 12_000) // less than half the memory of the IDs is left
 			require.ErrorContains(t, send("payments"), "queue payments is held, because its deduplication IDs")
 			require.NoError(t, send("other"))
 			for _, text := range []string{fmt.Sprint(s.a.HeldQueues(0)), s.reasons("payments")[api.ExplainHeld]} {
@@ -118,7 +119,7 @@ func TestAPurgeOfIDsIsOfferedOnlyForALargeShare(t *testing.T) {
 		heap(130_000)
 		alarm := fmt.Sprint(s.a.HeldQueues(0))
 		heap(0)
-		heap(85_000) // the copy of all IDs would raise the alarm, but not that of one queue's
+		heap(115_000) // less than half the memory of q4's IDs is left before the alarm
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := s.far.Publish(ctx, "q4", client.Message{DedupID: "new"})
@@ -140,6 +141,20 @@ func TestTheHeapAlarmSeesNewIDsBeforeTheNextRegularCheck(t *testing.T) {
 		time.Sleep(sampleEvery / 10)
 		require.Equal(t, []string{"memory"}, s.a.Alarms(0))
 	}, func(o *Options) {
-		o.Heap = func(counted int64) (int64, int64) { return 750_000 - 100*130 + counted, 1_000_000 }
+		o.Heap = func(counted, _ int64) (int64, int64) { return 750_000 - 100*130 + counted, 1_000_000 }
+	})
+}
+
+func TestTheHeapLeavesRoomForCopiesOfQueuesOnlyBesideIDs(t *testing.T) {
+	idsTest(t, 1, func(t *testing.T, s *takeStage, _ func(int64)) {
+		room := func() (queues int64) {
+			s.a.monitor.noteHeap(func(_, q int64) (int64, int64) { queues = q; return 0, 160_000 }, false)
+			return queues
+		}
+		require.EqualValues(t, 10*fsm.IDBytes, room(), "no more than the few IDs take")
+		s.publishIDs("payments", 200)
+		few := room()
+		s.declare("third", remembering, client.QueueOptions{})
+		require.Greater(t, room(), few)
 	})
 }

@@ -195,11 +195,11 @@ func noteBacklogs(all *limit.Uses, s fsm.View, sh *shard, first uint64, disk, me
 
 // backlogUses compares a backlog with the sizes at which it is held.
 func backlogUses(b fsm.Backlog, disk, memory budget.Room) (onDisk, inMemory limit.Use) {
-	use := func(r budget.Room, bytes, dead uint64) limit.Use {
+	use := func(r budget.Room, bytes, idle uint64) limit.Use {
 		size := min(int64(bytes), r.Used) // as in Room.Holds
-		return limit.Use{Used: size, Max: max(1, r.Limit(size, int64(dead)))}
+		return limit.Use{Used: size, Max: max(1, r.Limit(size, int64(idle)))}
 	}
-	return use(disk, b.Bytes, b.Dead.Bytes), use(memory, b.Memory, b.Dead.Memory)
+	return use(disk, b.Bytes, b.Idle().Bytes), use(memory, b.Memory, b.Idle().Memory)
 }
 
 // heldReport is a held queue as it is now, up to a minute after its last refusal.

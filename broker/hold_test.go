@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -35,6 +36,11 @@ type tightStage struct {
 
 // tightTest runs a test once with a small disk, and once with little memory. It creates the queues.
 func tightTest(t *testing.T, queues []string, test func(*testing.T, *tightStage)) {
+	tightTestWith(t, 72_000, queues, test)
+}
+
+// tightTestWith is tightTest with a limit for the memory of messages.
+func tightTestWith(t *testing.T, memory int64, queues []string, test func(*testing.T, *tightStage)) {
 	run := func(name string, s *tightStage, disk, memory int64) {
 		t.Run(name, func(t *testing.T) {
 			lettersTest(t, command.VersionCurrent, func(t *testing.T, stage *takeStage) {
@@ -52,7 +58,7 @@ func tightTest(t *testing.T, queues []string, test func(*testing.T, *tightStage)
 		})
 	}
 	run("disk", &tightStage{message: client.Message{Body: make([]byte, 30_000)}, full: client.ErrDisk}, 28<<20, 0)
-	run("memory", &tightStage{message: client.Message{TTL: 24 * time.Hour}, full: client.ErrMemory}, 1<<40, 72_000)
+	run("memory", &tightStage{message: client.Message{TTL: 24 * time.Hour}, full: client.ErrMemory}, 1<<40, memory)
 }
 
 // measure stands in for a disk of this size that frees space at once.
@@ -139,6 +145,12 @@ func (s *tightStage) work(c *client.Conn, queue string, job func(*client.Deliver
 	}, client.WithConcurrency(1), client.WithPrefetch(1))
 	require.NoError(s.t, err)
 	return done
+}
+
+// hang is a handler that never acks.
+func (s *tightStage) hang(context.Context, *client.Delivery) error {
+	<-s.ctx.Done()
+	return s.ctx.Err()
 }
 
 func (s *tightStage) forwardTo(c *client.Conn, queue string) func(*client.Delivery) error {
@@ -387,6 +399,58 @@ func TestQueueAtItsLengthLimitIsHeldIfItsMessagesGetLarger(t *testing.T) {
 		require.NoError(t, err)
 		s.fillQueue("bounded")
 		s.wantFlow()
+	})
+}
+
+// A full queue whose consumer makes a little space is below its limit, but its memory can hardly grow.
+func TestSmallQueueThatStaysFullIsNotHeldWhileOthersUseTheReserve(t *testing.T) {
+	tightTestWith(t, 2<<20, []string{"jobs", "results"}, func(t *testing.T, s *tightStage) {
+		s.added.Store(8 << 20)
+		time.Sleep(time.Second)
+		publish := func(queue string, n int) error {
+			results, err := s.far.PublishBatch(s.ctx, queue, slices.Repeat([]client.Message{s.message}, n))
+			require.NoError(t, err)
+			return results[n-1].Err
+		}
+		worker := s.from(7)
+		queues := []struct {
+			name             string
+			limit            uint64
+			published, taken int
+			held             bool
+		}{
+			{"drops", 50, 51, 5, s.full == client.ErrDisk}, // its bodies could get larger
+			{"keeps", 50, 51, 5, true},
+			{"half-full", 50, 51, 25, true},
+			{"never-full", 50, 45, 0, true},
+			{"leased", 5, 6, 0, true},
+		}
+		for _, q := range queues {
+			s.declare(q.name, client.QueueSettings{}, droppingAt(q.limit, client.QueueOptions{DropDeadLetters: q.name != "keeps"}))
+			require.NoError(t, publish(q.name, q.published))
+			for d, err := range s.near.Messages(s.ctx, q.name, client.WithPrefetch(1)) {
+				require.NoError(t, err)
+				if q.taken--; q.taken < 0 {
+					break
+				}
+				require.NoError(t, d.Ack(s.ctx))
+			}
+		}
+		_, err := worker.Consume(s.ctx, "leased", s.hang, client.WithConcurrency(100), client.WithPrefetch(100))
+		require.NoError(t, err)
+		require.NoError(t, publish("leased", 40))
+
+		s.fill("jobs", func() error { return publish("jobs", map[error]int{client.ErrDisk: 1, client.ErrMemory: 100}[s.full]) })
+		s.work(worker, "jobs", func(d *client.Delivery) error { return s.hang(s.ctx, d) })
+		s.fill("results", func() error { return s.send(worker, "results") })
+
+		for _, q := range queues {
+			if err := s.send(s.far, q.name); q.held {
+				require.ErrorIs(t, err, s.full, q.name)
+			} else {
+				require.NoError(t, err, q.name)
+			}
+		}
 	})
 }
 

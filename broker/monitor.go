@@ -154,15 +154,18 @@ func (m *monitor) sampleHeap(early bool) {
 	}
 }
 
-func (m *monitor) noteHeap(measure func(counted int64) (live, limit int64), early bool) {
+func (m *monitor) noteHeap(measure func(counted, queues int64) (live, limit int64), early bool) {
 	h := budget.Heap{Early: early}
+	var queues int64
 	for _, rep := range m.replicas.all() {
 		rep.group.View(func(s fsm.View) {
 			h.Counted += int64(s.MessageMemory() + s.HistoryMemory() + s.IDMemory())
 			h.IDs += int64(s.IDMemory())
+			queues += s.QueueMemory()
 		})
 	}
-	h.Live, h.Limit = measure(h.Counted)
+	// Holds leave room for the copies of queues. Only IDs, which no hold may cover, can take that room.
+	h.Live, h.Limit = measure(h.Counted, min(queues, h.IDs))
 	if is := m.o.Budget.NoteHeap(h); m.heapFull.Swap(is) != is {
 		m.log.Warn("memory alarm", "on", is, "live_bytes", h.Live, "limit_bytes", h.Limit, "dedup_id_bytes", h.IDs)
 	}

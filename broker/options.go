@@ -109,9 +109,9 @@ type Options struct {
 
 	// Heap returns the live heap of the process, and its limit. counted is the memory that the states count for
 	// messages, histories and deduplication IDs; its growth since the last garbage collection is part of the result.
-	// Messages are refused at three quarters of the limit, even if something else uses the memory; see
-	// Budget.NoteHeap. Nil: no limit.
-	Heap func(counted int64) (live, limit int64)
+	// queues is the memory of the queues for whose copies the limit should leave room. Messages are refused at three
+	// quarters of the limit, even if something else uses the memory; see Budget.NoteHeap. Nil: no limit.
+	Heap func(counted, queues int64) (live, limit int64)
 
 	// Disk returns the free bytes of the file system with the data directory, and the minimum
 	// below which messages are refused. Nil: no minimum.

@@ -32,10 +32,20 @@ type Backlog struct {
 	// worker can free it, and only the heap limits it.
 	IDs uint64
 
-	Replaces bool // each new message replaces an old one, so the backlog grows only if they get larger
+	Replaces  bool // each new message replaces an old one, so the backlog grows only if they get larger
+	StaysFull bool // it has overflowed, and will again before the backlog has grown by an eighth
 
 	// LeakOf is the number of queues in the share of an empty queue that seems leaked, and otherwise 0.
 	LeakOf int64
+}
+
+// Idle returns the part of a backlog that its workers cannot shrink.
+func (b Backlog) Idle() Size {
+	idle := b.Dead
+	if b.StaysFull { // but not on the disk, where larger bodies can enlarge it many times
+		idle.Memory = b.Memory
+	}
+	return idle
 }
 
 // MostlyDead reports whether dead letters take most of a backlog's memory or, for another cause, its disk space.
@@ -98,11 +108,24 @@ func (s *view) backlogOf(q *queue) Backlog {
 	return b
 }
 
-// growing returns the part of a queue's backlog that new messages can enlarge. That is none at a limit of its own,
-// at which it refuses or deletes messages. These differ in size, so within 1/64 of a limit counts as being there.
-func (s *view) growing(q *queue, b Backlog) Backlog {
-	b.LeakOf = s.shares.leakOf(q)
-	more := amount{1 + q.messageCount()/64, q.bytes/max(1, q.messageCount()) + q.bytes/64}
+// limitEffect is what a queue's own limits do to new messages.
+type limitEffect uint8
+
+const (
+	limitAdmits   limitEffect = iota // the backlog grows
+	limitReplaces                    // see Backlog.Replaces
+	limitStops                       // the backlog cannot grow
+)
+
+// Parts of a queue's size.
+const (
+	atLimitPart   = 64 // messages differ in size, so within this of a limit counts as being there
+	staysFullPart = 8  // see Backlog.StaysFull
+)
+
+// limitAfter returns what the limits of a queue do once it has grown by one part in so many.
+func (s *view) limitAfter(q *queue, part uint64) limitEffect {
+	more := amount{1 + q.messageCount()/part, q.bytes/max(1, q.messageCount()) + q.bytes/part}
 	letters, hasLetters := s.queues.Get(q.deadLetter)
 	full := hasLetters && q.fitsAll(more.messages, more.bytes) != api.CauseNone
 	// A limit of ready messages does not bound a backlog of delayed ones.
@@ -110,15 +133,27 @@ func (s *view) growing(q *queue, b Backlog) Backlog {
 	deletes := q.dropsDead(api.DeathOverflow)
 	switch {
 	case full && q.settings.Overflow != api.OverflowDropOldest, readyFull && q.rules().RefuseWhenFull:
-		return Backlog{}
+		return limitStops
 	case full && !deletes && letters.fitsAll(more.messages, more.bytes) != api.CauseNone:
-		return Backlog{}
+		return limitStops
 	case !deletes || (!full && !readyFull):
-		return b
+		return limitAdmits
 	case q.within(0, q.bytes+more.bytes) != api.CauseNone, !q.rules().MaxReadyBytes.Allows(q.readyBytes() + more.bytes):
+		return limitStops
+	}
+	return limitReplaces
+}
+
+// growing returns the part of a queue's backlog that new messages can enlarge. That is none at a limit of its own,
+// at which it refuses or deletes messages.
+func (s *view) growing(q *queue, b Backlog) Backlog {
+	effect := s.limitAfter(q, atLimitPart)
+	if effect == limitStops {
 		return Backlog{}
 	}
-	b.Replaces = true
+	b.LeakOf, b.Replaces = s.shares.leakOf(q), effect == limitReplaces
+	mostlyReady := 2*q.ready() >= q.messageCount() && 2*q.readyBytes() >= q.bytes // a limit may not count the others
+	b.StaysFull = q.overflowed > 0 && mostlyReady && s.limitAfter(q, staysFullPart) != limitAdmits
 	return b
 }
 

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -157,20 +159,57 @@ func TestTraceHeadersAreNoContent(t *testing.T) {
 	publish(api.CodeConflict, "new", 8, "h", "1", "traceparent", "a", "z", "2")
 }
 
+// storeIDs adds the IDs from first to end-1 to the window of the queue q. So many in a row have the same end.
+func storeIDs(s *state, first, end, batch int) {
+	to := &target{queue: s.queueNamed("q")}
+	for i := first; i < end; i++ {
+		s.storeID(to, &newID{dedupEntry: dedupEntry{id: hashOf(fmt.Append(nil, i)), due: int64(1 + i/batch)}})
+	}
+}
+
 func TestMemoryOfADeduplicationID(t *testing.T) {
 	const ids = 50_000
+	for _, batch := range []int{1, 1000} {
+		d := newDriver(t)
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: ids}})
+		before := heap()
+		storeIDs(d.s, 0, ids, batch)
+		between := heap()
+		restored := copyOf(t, d.s)
+		each, eachRestored := (between-before)/ids, (heap()-between)/ids
+		t.Logf("in batches of %d, an ID takes %d bytes, and %d after a restore", batch, each, eachRestored)
+		require.InDelta(t, IDBytes, each, 25) // as in the manual: the order of the IDs decides how full the trees are
+		require.InDelta(t, IDBytes, eachRestored, 25)
+		require.LessOrEqual(t, float64(eachRestored), 1.1*IDBytes, "a restart needs no more than was counted")
+		if batch > 1 {
+			require.InEpsilon(t, IDBytes, each, 0.15)
+		}
+		require.Equal(t, d.s.Hash(), restored.Hash())
+	}
+}
+
+// No alarm stops IDs from expiring, so a copy of all IDs could get a full node killed.
+func TestChangesDuringASnapshotCopyFewIDs(t *testing.T) {
+	const ids, changed = 100_000, 5000
 	d := newDriver(t)
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: ids}})
-	before := heap()
-	to := &target{queue: d.s.queueNamed("q")}
-	for i := range ids {
-		d.s.storeID(to, &newID{dedupEntry: dedupEntry{id: hashOf(fmt.Append(nil, i)), due: int64(1 + i/1000)}})
-	}
-	between := heap()
-	restored := copyOf(t, d.s)
-	each, eachRestored := (between-before)/ids, (heap()-between)/ids
-	t.Logf("an ID takes %d bytes, and %d after a restore", each, eachRestored)
-	require.InEpsilon(t, IDBytes, each, 0.15) // the nodes of the tree fill and split in waves
-	require.InEpsilon(t, IDBytes, eachRestored, 0.1)
-	require.Equal(t, d.s.Hash(), restored.Hash())
+	d.rounds(1)
+	start := int(d.lease)
+	storeIDs(d.s, start, start+ids, 1)
+	want, before := d.s.Hash(), heap()
+
+	snapshot := d.s.Snapshot()
+	d.lease += changed
+	d.rounds(9)
+	require.Equal(t, ids-changed, d.s.queueNamed("q").window.len())
+	storeIDs(d.s, start+ids, start+ids+changed, 1)
+	require.Less(t, heap(), before+2*changed*IDBytes)
+	runtime.KeepAlive(d)
+
+	var file bytes.Buffer
+	_, err := snapshot.WriteTo(&file)
+	require.NoError(t, err)
+	restored, err := Restore(&file, nil)
+	require.NoError(t, err)
+	require.Equal(t, want, restored.Hash())
 }

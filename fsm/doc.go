@@ -110,7 +110,7 @@
 //	options.go, labels.go                      labels and the dead-letter target of a queue
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	refusedletters.go                          dead letters that count against these limits
-//	dedup.go                                   deduplication
+//	dedup.go, dedupwindow.go                   deduplication
 //	unique*.go, package unique                 unique jobs: IDs that are taken while their messages are in the queue
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	route.go, router.go                        routed messages; the queues that an exchange and keys lead to

@@ -286,7 +286,7 @@ func (f *frameWriter) dedupWindow(ownerID uint64, w *dedupWindow) bool {
 	if w == nil {
 		return true
 	}
-	w.ids.Scan(func(x dedupEntry) bool {
+	w.byID(func(x dedupEntry) bool {
 		if !f.item(tagDedupEntry) {
 			return false
 		}

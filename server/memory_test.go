@@ -123,3 +123,15 @@ func TestTheHeapOfASmallNodeLeavesItsKernelRoom(t *testing.T) {
 		require.LessOrEqual(t, h.most, c.available*mib/100*runtimePercentMax)
 	}
 }
+
+func TestManyQueuesLowerOnlyALimitNearThatOfTheContainer(t *testing.T) {
+	const mib = 1 << 20
+	for _, c := range []struct{ limit, available, queues, want int64 }{
+		{128, 128, 0, 110}, {128, 128, 1, 108}, {128, 128, 20, 102}, {102, 128, 20, 102}, {51, 64, 10, 51},
+		{128, 4096, 20, 128}, {4096, 4096, 500, 4070},
+	} {
+		h := &heap{limit: c.limit * mib}
+		h.fit(c.available * mib)
+		require.Equal(t, c.want, h.limitBeside(c.queues*mib)/mib, "%+v", c)
+	}
+}

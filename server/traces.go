@@ -59,13 +59,13 @@ func (t *traces) divide() {
 const shortEventBytes = 8 << 10
 
 // yieldTo returns measure, which then also shortens the traces while the heap is short. measure may be nil.
-func (t *traces) yieldTo(b *budget.Budget, measure func(counted int64) (live, limit int64)) func(int64) (int64, int64) {
+func (t *traces) yieldTo(b *budget.Budget, measure func(counted, queues int64) (live, limit int64)) func(int64, int64) (int64, int64) {
 	if measure == nil {
 		return nil
 	}
-	return func(counted int64) (int64, int64) {
+	return func(counted, queues int64) (int64, int64) {
 		t.keepFewer(b)
-		return measure(counted)
+		return measure(counted, queues)
 	}
 }
 

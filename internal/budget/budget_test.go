@@ -187,26 +187,10 @@ func TestAmpleDiskLimitsNothing(t *testing.T) {
 	require.Greater(t, slack.BodyFile, int64(40*mib))
 }
 
-func TestTheLastAlarmCountsTheCopyOfIDsInAdvance(t *testing.T) {
-	for replicas, alarm := range map[int]int64{1: 700, 2: 725} {
-		b := New(Options{Memory: 800 * mib})
-		s := join(b, make([]bool, replicas)...)[0]
-		full := func(messages, peak int64) bool { // 320 MiB of IDs, whose copy takes 200
-			s.Update(Usage{Messages: messages * mib, FreeDisk: plenty})
-			counted := (320 + messages) * mib
-			return b.NoteHeap(Heap{Live: counted + (50+peak)*mib, Limit: b.Memory, Counted: counted, IDs: 320 * mib})
-		}
-		require.False(t, full(0, 0))
-		require.False(t, full(0, 200), "the copy does not count twice")
-		fits := alarm - 570
-		require.False(t, full(fits-1, 0))
-		require.Equal(t, fits*mib, s.HeapCapacity())
-		_, room := s.Rooms(0, MemoryRoom(400*mib, (fits-1)*mib))
-		require.True(t, room.Holds((fits-1)*mib, 0, Producer), "a backlog is held first")
-		require.True(t, full(fits, 0))
-		require.True(t, full(fits-50, 0))
-		require.False(t, full(fits-51, 0))
-	}
+func TestIDsRaiseTheAlarmNoSoonerThanOtherData(t *testing.T) {
+	b := New(Options{Memory: 800})
+	require.False(t, b.NoteHeap(Heap{Live: 599, Limit: 800, Counted: 550, IDs: 550}))
+	require.True(t, b.NoteHeap(Heap{Live: 600, Limit: 800, Counted: 551, IDs: 551}))
 }
 
 func TestAHeapNearItsAlarmIsSampledSooner(t *testing.T) {

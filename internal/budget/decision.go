@@ -15,16 +15,15 @@ type heapMarks struct {
 	high     int64 // the shards above an equal share refuse publishes, and connections get no more memory
 	full     int64 // all shards refuse publishes
 	stopsAll int64 // the first mark at which all shards do: high for a single one, and otherwise full
-	withCopy int64 // all refuse them too, if the heap would reach this with a copy of the deduplication IDs
 	easing   int64 // each state ends at once when the heap is so far below its mark, see state
 	copies   int64 // blocked publishers leave this free below high, for the large messages that others publish
 }
 
 func heapMarksOf(limit int64, replicas int) heapMarks {
 	high, full := limit-limit/4, limit-limit/8
-	m := heapMarks{short: high - limit/16, high: high, full: full, stopsAll: high, withCopy: full, easing: limit / 16, copies: limit / 8}
+	m := heapMarks{short: high - limit/16, high: high, full: full, stopsAll: high, easing: limit / 16, copies: limit / 8}
 	if replicas > 1 {
-		m.stopsAll, m.withCopy = full, full+limit/32 // a queue is held when its copy would reach stopsAll
+		m.stopsAll = full
 	}
 	return m
 }
@@ -110,8 +109,8 @@ type state int
 func (s state) on() bool { return s > 0 }
 
 type heapState struct {
-	short, high, full, withCopy state // see heapMarks
-	stopsAll                    bool
+	short, high, full state // see heapMarks
+	stopsAll          bool
 
 	left    int64 // before the first alarm
 	ids     int64 // see Share.IDs
@@ -180,7 +179,6 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 			settled = min(settled, old.Live+grown)
 		}
 	}
-	withCopy := settled + IDsCopy(h.IDs)
 
 	reaches := func(was state, size, mark int64) state {
 		switch {
@@ -194,17 +192,16 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 		return max(0, was-1)
 	}
 	next := heapState{
-		short:    reaches(last.short, h.Live, marks.short),
-		high:     reaches(last.high, h.Live, marks.high),
-		full:     reaches(last.full, h.Live, marks.full),
-		withCopy: reaches(last.withCopy, withCopy, marks.withCopy),
-		left:     min(marks.high-h.Live, marks.withCopy-withCopy),
-		ids:      h.IDs,
-		idsLeft:  max(0, marks.stopsAll-settled),
-		steady:   updateShort,
-		recent:   recent,
+		short:   reaches(last.short, h.Live, marks.short),
+		high:    reaches(last.high, h.Live, marks.high),
+		full:    reaches(last.full, h.Live, marks.full),
+		left:    marks.high - h.Live,
+		ids:     h.IDs,
+		idsLeft: max(0, marks.stopsAll-settled),
+		steady:  updateShort,
+		recent:  recent,
 	}
-	next.stopsAll = next.full.on() || next.withCopy.on() || (next.high.on() && m.alone())
+	next.stopsAll = next.full.on() || (next.high.on() && m.alone())
 	if !next.stopsAll {
 		next.steady = timeToFill(next.left, memoryFillRate)
 	}
@@ -266,7 +263,7 @@ func (m *measurements) memoryShortage(was Shortage, heap heapState) (is Shortage
 		bodiesMark = marks.bodiesEnd
 	}
 	large := own.Messages+own.Bodies >= m.equalShare(bodiesMark)
-	if m.left(bodiesMark, bodiesOf) <= 0 || heap.full.on() || heap.withCopy.on() || (heap.high.on() && large) {
+	if m.left(bodiesMark, bodiesOf) <= 0 || heap.full.on() || (heap.high.on() && large) {
 		is |= Memory
 	}
 

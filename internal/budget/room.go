@@ -10,6 +10,7 @@ package budget
 //
 // The factor 64 holds a small queue until its workers have caught up. They cannot shrink its idle part, such as
 // dead letters, so that counts once. Otherwise a few old letters would stop the last stage of a pipeline for good.
+// So does the memory of a queue that keeps dropping messages at its length limit.
 
 // Room is what a shard has left of the disk or the memory, in bytes.
 type Room struct {

@@ -59,10 +59,6 @@ type Heap struct {
 	Early       bool  // it is taken between two regular samples, because of HeapSteady
 }
 
-// IDsCopy returns the memory that deduplication IDs need in addition if some change during a snapshot. They are
-// in random order, so a few changes copy all of them.
-func IDsCopy(ids int64) int64 { return ids / 8 * 5 }
-
 // Update records what the replica uses, and decides on its shortage. It returns when to call it again.
 func (s *Share) Update(u Usage) time.Duration {
 	u.FreeDisk = min(u.FreeDisk, plenty)
