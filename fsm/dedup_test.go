@@ -169,7 +169,7 @@ func storeIDs(s *state, first, end, batch int) {
 
 func TestMemoryOfADeduplicationID(t *testing.T) {
 	const ids = 50_000
-	for _, batch := range []int{1, 1000} {
+	for _, batch := range []int{1, 10, 100, 1000} {
 		d := newDriver(t)
 		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: ids}})
 		before := heap()
@@ -178,11 +178,9 @@ func TestMemoryOfADeduplicationID(t *testing.T) {
 		restored := copyOf(t, d.s)
 		each, eachRestored := (between-before)/ids, (heap()-between)/ids
 		t.Logf("in batches of %d, an ID takes %d bytes, and %d after a restore", batch, each, eachRestored)
-		require.InDelta(t, IDBytes, each, 25) // as in the manual: the order of the IDs decides how full the trees are
-		require.InDelta(t, IDBytes, eachRestored, 25)
-		require.LessOrEqual(t, float64(eachRestored), 1.1*IDBytes, "a restart needs no more than was counted")
-		if batch > 1 {
-			require.InEpsilon(t, IDBytes, each, 0.15)
+		for _, size := range []uint64{each, eachRestored} { // as in the manual: the order of the IDs decides how full the trees are
+			require.LessOrEqual(t, size, uint64(IDBytes))
+			require.GreaterOrEqual(t, size, uint64(110))
 		}
 		require.Equal(t, d.s.Hash(), restored.Hash())
 	}

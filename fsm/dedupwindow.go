@@ -19,8 +19,12 @@ type dedupEntry struct {
 // IDBytes is about the memory of an ID in both trees of a window.
 const IDBytes = 130
 
-// entriesDegree makes a full node of entries just fit a size class of the allocator: 57 of 56 bytes in 3,200.
-const entriesDegree = 29
+const (
+	// entriesDegree makes a full node of entries just fit a size class of the allocator: 57 of 56 bytes in 3,200.
+	entriesDegree = 29
+
+	trimEvery = 256 // new entries, see trim
+)
 
 // dueID is the key of a dedupEntry.
 type dueID struct {
@@ -35,8 +39,9 @@ type dueID struct {
 // change only at both ends, unless a unique job is replaced. In order of the IDs, which are random, a few changes
 // would copy all of them.
 type dedupWindow struct {
-	entries *btree.BTreeG[dedupEntry] // by time and ID
-	armedAt int64                     // time of its timer; 0: none
+	entries   *btree.BTreeG[dedupEntry] // by time and ID
+	armedAt   int64                     // time of its timer; 0: none
+	untrimmed int                       // new entries since the last trim
 
 	keys *btree.BTreeG[dueID] // by ID; derived, and must not be read in a Snapshot, as it is changed in place
 }
@@ -86,7 +91,24 @@ func (w *dedupWindow) set(x dedupEntry) bool {
 		w.entries.Delete(dedupEntry{id: x.id, due: old.due})
 	}
 	w.entries.Set(x)
+	if w.untrimmed++; w.untrimmed == trimEvery {
+		w.trim()
+	}
 	return replaced
+}
+
+// trim frees the unused halves of the newest nodes. A node that splits keeps its whole array, but its copy does not.
+func (w *dedupWindow) trim() {
+	w.untrimmed = 0
+	older, _ := w.entries.GetAt(w.len() - trimEvery)
+	newer, _ := w.entries.GetAt(w.len() - trimEvery/2)
+	last, _ := w.entries.Max()
+	if older.due == newer.due || newer.due == last.due {
+		return // many entries of one time come in random order, and fill their nodes
+	}
+	left := trimEvery + 2*entriesDegree
+	w.entries = w.entries.Copy()
+	w.entries.ReverseMut(func(dedupEntry) bool { left--; return left > 0 })
 }
 
 func (w *dedupWindow) delete(x dedupEntry) {

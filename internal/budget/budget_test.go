@@ -193,6 +193,20 @@ func TestIDsRaiseTheAlarmNoSoonerThanOtherData(t *testing.T) {
 	require.True(t, b.NoteHeap(Heap{Live: 600, Limit: 800, Counted: 551, IDs: 551}))
 }
 
+func TestABacklogLeavesAMarginBesideIDs(t *testing.T) {
+	holds := func(ids int64) bool {
+		b := New(Options{Memory: 800 * mib})
+		s := join(b, false)[0]
+		s.Update(Usage{Messages: 160 * mib, FreeDisk: plenty})
+		b.NoteHeap(Heap{Live: 530 * mib, Limit: b.Memory, Counted: 160*mib + ids, IDs: ids})
+		_, room := s.Rooms(0, MemoryRoom(400*mib, 160*mib))
+		return room.Holds(160*mib, 0, Producer)
+	}
+	require.False(t, holds(0))
+	require.False(t, holds(32*mib))
+	require.True(t, holds(320*mib))
+}
+
 func TestAHeapNearItsAlarmIsSampledSooner(t *testing.T) {
 	b := New(Options{Memory: 1024 * mib})
 	s := join(b, false)[0]

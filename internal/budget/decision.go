@@ -57,6 +57,10 @@ const (
 	queueWorkTimes = 2
 	queueWorkPart  = 12
 
+	// Large backlogs leave one part in idsMarginPart of the deduplication IDs free. IDs stay when their messages
+	// are gone, so acks alone would not bring a heap back from a peak.
+	idsMarginPart = 8
+
 	// restSamples is the number of regular samples of the heap that outlast a snapshot.
 	restSamples = 60
 	// A sample is outdated once the counted memory has grown by this part of the limit, because buffers grow with it.
@@ -132,7 +136,7 @@ type replicaState struct {
 	wait     time.Duration // until the next Update
 
 	// As of the last sample of the heap.
-	fillsHeap    int64 // the memory of its messages at which the heap's alarm would begin
+	fillsHeap    int64 // the memory of its messages at which the heap's alarm would begin, less the margin for IDs
 	heapCapacity int64 // see Share.HeapCapacity
 }
 
@@ -159,7 +163,7 @@ func decide(last *decision, m measurements) *decision {
 		next.connections = m.connectionsAfter(last.connections, last.heap.high.on(), marks)
 		for _, x := range m.joined {
 			r := *last.of(x.share)
-			r.fillsHeap = x.Messages + next.heap.left
+			r.fillsHeap = x.Messages + next.heap.left - m.heap.IDs/idsMarginPart
 			r.heapCapacity = max(1, r.fillsHeap+x.Histories-x.Ahead-m.queueWork(x.Usage))
 			next.replicas[x.share] = &r
 		}
