@@ -24,7 +24,7 @@ type Liveness struct {
 
 	Settle       time.Duration // after the start of a frozen fault, before it is checked; 0: 10 s
 	Availability float64       // least share of served operations then; 0: 0.99
-	P99Max       time.Duration // of those; 0: 1 s
+	P99Max       time.Duration // of those, without publishes to queues that fill up; 0: 1 s
 	TermsMax     uint64        // gained in a frozen fault; 0: 3
 
 	Floors LivenessFloors
@@ -62,13 +62,16 @@ func (l *Liveness) fillDefaults() {
 func (l Liveness) Check(run *history.Run) Verdict {
 	l.fillDefaults()
 	v := NewVerdict(l.Name(), l.Workload)
-	w := &livenessCheck{Liveness: l, run: run, v: v, gone: map[uint32][]int64{}}
+	w := &livenessCheck{Liveness: l, run: run, v: v, gone: map[uint32][]int64{}, fills: map[string]bool{}}
 	for _, o := range pick(run, l.Workload, nil) {
 		switch {
 		case o.Kind == history.Gone:
 			w.gone[o.Client] = append(w.gone[o.Client], o.Call)
 		case asked(o) && !slices.Contains(l.Except, o.Workload):
 			w.ops = append(w.ops, o)
+			if o.Code == "busy" && limits[o.Cause] {
+				w.fills[o.Queue] = true
+			}
 		}
 	}
 	w.leaders()
@@ -94,6 +97,7 @@ type livenessCheck struct {
 	v      *Verdict
 	ops    []*history.Op
 	gone   map[uint32][]int64
+	fills  map[string]bool // the queues that have refused a message at their own limit
 	probes int64
 }
 
@@ -214,8 +218,11 @@ func (w *livenessCheck) frozen(f history.Fault) int64 {
 			continue
 		}
 		n++
-		if w.served(o) {
-			served++
+		if !w.served(o) {
+			continue
+		}
+		served++
+		if o.Kind != history.Publish || !w.fills[o.Queue] { // the client repeats it until there is room
 			took = append(took, o.Return-o.Call)
 		}
 	}

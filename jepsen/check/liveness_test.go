@@ -111,3 +111,20 @@ func TestLiveness(t *testing.T) {
 	fine.Ops = append(fine.Ops, history.Op{Client: 1, Workload: "w", Kind: history.Gone, Call: 48 * second, Return: 48 * second})
 	require.Equal(t, Valid, c.Check(fine).Result, "its client had ended: %s", c.Check(fine))
 }
+
+func TestAWaitForRoomInAFullQueueIsNoLatency(t *testing.T) {
+	run := served()
+	called(run, 5*second, 6*second, func(o *history.Op) {
+		o.Queue, o.Outcome, o.Code, o.Cause = "full", history.Fail, "busy", "bytes"
+	})
+	slow := func(queue string, kind history.Kind, outcome history.Outcome) Verdict {
+		called(run, 25*second, 26*second, func(o *history.Op) {
+			o.Queue, o.Kind, o.Outcome, o.Return = queue, kind, outcome, o.Call+2*second
+		})
+		return Liveness{}.Check(run)
+	}
+	require.Equal(t, Valid, slow("full", history.Publish, history.OK).Result)
+	require.Equal(t, Invalid, slow("full", history.Publish, history.Unknown).Result)
+	require.Equal(t, Invalid, slow("full", history.Ack, history.OK).Result)
+	require.Equal(t, Invalid, slow(testQueue, history.Publish, history.OK).Result)
+}
