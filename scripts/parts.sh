@@ -60,10 +60,12 @@ build() {
 
 tests() { go test -count=1 -vet=off -ldflags=-w -timeout 20m "$@"; }
 
-# Only the race detector needs C. Programs that the tests build use the packages compiled without it.
+race_exec=$PWD/scripts/race-exec.sh
+
+# Only the race detector needs C.
 race_tests() (
 	# By default each program sleeps for a second at its end, and the detector maps new shadow memory for each
 	# allocation above 64 KiB. The page faults of that can double the time of a test.
 	export CGO_ENABLED=1 GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((64 << 20)) ${GORACE:-}"
-	tests -race -exec 'env CGO_ENABLED=0' "$@"
+	tests -race -exec "'$race_exec'" "$@"
 )

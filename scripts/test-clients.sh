@@ -65,7 +65,7 @@ older_gocloud() (
 )
 
 require_c
-part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/container/test.sh scripts/test-clients.sh scripts/test-frameworks.sh scripts/test-oslo.sh \
+part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/race-exec.sh scripts/lint.sh scripts/container/test.sh scripts/test-clients.sh scripts/test-frameworks.sh scripts/test-oslo.sh \
 	scripts/debian13.sh scripts/test-rabbitmq.sh
 part python python_lint
 part node node_lint
