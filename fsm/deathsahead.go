@@ -6,16 +6,25 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // retried already, or if it follows its group without a delivery. After a bad deploy, all of these die within
 // minutes. So the leader keeps that room free in advance.
 
-func (s *view) DeathsAhead() uint64 { return s.deathsAhead - s.usable(s.saved).ahead }
+func (s *view) DeathsAhead() uint64 {
+	saved := s.usable(s.saved)
+	return s.deathsAhead - saved.ahead - saved.retriesAhead
+}
 
 // deathsAhead returns the part of s.deathsAhead that a queue has.
 func (q *queue) deathsAhead() uint64 {
-	ahead := q.groupDeathsAhead() + q.taken*takenGrowth
-	if q.settings.FailureLimit > 0 {
-		ahead += uint64(q.history.retried) * (deathBytes - moreBytes)
-	}
-	return ahead
+	return q.groupDeathsAhead() + q.taken*takenGrowth + q.mortalRetries()*retryGrowth
 }
+
+// mortalRetries returns the number of retries that a failure limit can turn into dead letters.
+func (q *queue) mortalRetries() uint64 {
+	if q.settings.FailureLimit <= 0 {
+		return 0
+	}
+	return uint64(q.history.retried)
+}
+
+const retryGrowth = deathBytes - moreBytes
 
 // takenGrowth is the memory that a taken message adds if it is never acked. No prefetch bounds such messages.
 const takenGrowth = deathBytes + attemptBytes

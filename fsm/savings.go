@@ -22,6 +22,8 @@ import "github.com/ferrymq/ferrymq/fsm/pages"
 type savings struct {
 	messages, histories, ahead uint64
 
+	retriesAhead uint64 // of DeathsAhead, beside ahead: an unpacked retry shrinks when it becomes a packed letter
+
 	// tried is the growth by leases and retries. No hold stops it, so it counts as HistoryMemory, not as MessageMemory.
 	tried uint64
 }
@@ -31,6 +33,7 @@ func (sum *savings) change(was, now savings) {
 	sum.messages += now.messages - was.messages
 	sum.histories += now.histories - was.histories
 	sum.ahead += now.ahead - was.ahead
+	sum.retriesAhead += now.retriesAhead - was.retriesAhead
 	sum.tried += now.tried - was.tried
 }
 
@@ -107,6 +110,7 @@ func (q *queue) savings() savings {
 	later := func(letters uint64) uint64 { return letters - min(letters, unpacked) }
 	saved.messages += later(q.expiriesAhead()) * (deathBytes - packedLetterBytes + dueBytes) // it leaves the index of times
 	saved.ahead = later(q.groupDeathsAhead()/groupDeathBytes) * (groupDeathBytes - packedLetterBytes)
+	saved.retriesAhead = later(min(q.mortalRetries(), q.triedCount()-uint64(q.leased.Len()))) * retryGrowth
 	// Retries count here also while they are ready again, unless they may be packed.
 	saved.tried = max(q.triedCount(), less(uint64(q.history.retried), uint64(c[countMessages]))) * triedBytes
 	return saved

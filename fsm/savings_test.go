@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // charged returns the memory that the leader counts, also in advance.
@@ -77,6 +78,64 @@ func TestAdvanceChargesAreLowForPackedLettersAndCoverAllLetters(t *testing.T) {
 			require.Equal(t, messages, letters+w.queue("to").Ready)
 			require.LessOrEqual(t, before/messages, c.most)
 			require.LessOrEqual(t, w.charged(), before)
+		})
+	}
+}
+
+// A packed letter is smaller than a retry, so room for it would only pace workers that put many jobs off.
+func TestRetriesAreChargedInAdvanceOnlyForUnpackedLetters(t *testing.T) {
+	for _, c := range []struct {
+		name                 string
+		queues, each, groups int
+		target               string
+		most                 uint64 // bytes in advance for a retry
+	}{
+		{"one queue", 1, 20_000, 0, "", 10},
+		{"a target", 1, 20_000, 0, "to", 10},
+		{"a FIFO target", 1, 5000, 5000, "to", 120},
+		{"small queues", 10, 500, 0, "", 120},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newBrokenWorker(t, command.VersionCurrent, 0) // details have their own budget
+			w.unchecked = true
+			w.create("to", 0, api.QueueOptions{})
+			for i := range c.queues {
+				settings := api.QueueSettings{FailureLimit: 2}
+				w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: fmt.Sprint(i), Settings: settings, Options: api.QueueOptions{DeadLetterTarget: c.target}})
+				for group := range c.groups {
+					records := recordsOfKind(1, 4, record.Message{GroupKey: fmt.Sprint(group)})
+					w.ok(&command.Publish{OpHeader: w.op(), Queue: fmt.Sprint(i), Count: 1, Records: records})
+				}
+				for range (c.each - c.groups) / 100 {
+					w.send(fmt.Sprint(i), 0)
+				}
+			}
+			fail := func(delay uint32) {
+				for i := range c.queues {
+					for range c.each / 100 {
+						items := w.takeFrom(fmt.Sprint(i), 100, api.ActionNack)
+						for k := range items {
+							items[k].Reason, items[k].DelayMs = api.ReasonMessage, delay
+						}
+						w.ok(&command.Settle{OpHeader: w.op(), Items: items})
+					}
+				}
+			}
+			fail(1000)
+			messages, before := uint64(c.queues*c.each), w.charged()
+			require.LessOrEqual(t, w.s.DeathsAhead()/messages, c.most)
+
+			w.lease += 2000
+			w.rounds(100)
+			fail(0)
+			var letters uint64
+			for i := range c.queues {
+				w.forwardAll(fmt.Sprint(i))
+				letters += w.queue(fmt.Sprint(i) + api.DeadLetterSuffix).Ready
+			}
+			require.NoError(t, w.s.Check())
+			require.Equal(t, messages, letters+w.queue("to").Ready)
+			require.LessOrEqual(t, w.charged(), before+uint64(c.groups)*whereBytes)
 		})
 	}
 }
