@@ -64,7 +64,7 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 				return uses[limit.BacklogMemory]
 			}
 			require.False(t, use(alarm/2).High())
-			near := use(alarm - 18_000)
+			near := use(alarm - 138*fsm.IDBytes)
 			require.Greater(t, near.Part(), 0.8, "the operator hears of it first")
 			require.Regexp(t, "payments.*dedup-window", near.Of+near.Remedy)
 			s.a.monitor.noteHeap(heapOf(alarm-2000), false)
@@ -72,7 +72,7 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 			_, err := s.near.PurgeQueue(t.Context(), "payments")
 			require.NoError(t, err)
 
-			heap(alarm - 12_000) // less than half the memory of the IDs is left
+			heap(alarm - 92*fsm.IDBytes) // less than half the memory of the IDs is left
 			require.ErrorContains(t, send("payments"), "queue payments is held, because its deduplication IDs")
 			require.NoError(t, send("other"))
 			for _, text := range []string{fmt.Sprint(s.a.HeldQueues(0)), s.reasons("payments")[api.ExplainHeld]} {
@@ -141,7 +141,7 @@ func TestTheHeapAlarmSeesNewIDsBeforeTheNextRegularCheck(t *testing.T) {
 		time.Sleep(sampleEvery / 10)
 		require.Equal(t, []string{"memory"}, s.a.Alarms(0))
 	}, func(o *Options) {
-		o.Heap = func(counted, _ int64) (int64, int64) { return 750_000 - 100*130 + counted, 1_000_000 }
+		o.Heap = func(counted, _ int64) (int64, int64) { return 750_000 - 100*fsm.IDBytes + counted, 1_000_000 }
 	})
 }
 

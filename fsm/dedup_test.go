@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"testing"
 
@@ -169,7 +170,7 @@ func storeIDs(s *state, first, end, batch int) {
 
 func TestMemoryOfADeduplicationID(t *testing.T) {
 	const ids = 50_000
-	for _, batch := range []int{1, 10, 100, 1000} {
+	for _, batch := range []int{1, 10, 50, 100, 1000} {
 		d := newDriver(t)
 		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: ids}})
 		before := heap()
@@ -179,10 +180,34 @@ func TestMemoryOfADeduplicationID(t *testing.T) {
 		each, eachRestored := (between-before)/ids, (heap()-between)/ids
 		t.Logf("in batches of %d, an ID takes %d bytes, and %d after a restore", batch, each, eachRestored)
 		for _, size := range []uint64{each, eachRestored} { // as in the manual: the order of the IDs decides how full the trees are
-			require.LessOrEqual(t, size, uint64(IDBytes))
-			require.GreaterOrEqual(t, size, uint64(110))
+			require.LessOrEqual(t, size, uint64(IDBytes*11/10))
+			require.GreaterOrEqual(t, size, uint64(IDBytes*3/4))
 		}
 		require.Equal(t, d.s.Hash(), restored.Hash())
+	}
+}
+
+func TestIDsWithTheSamePrefixStayApart(t *testing.T) {
+	random, w, want := rand.New(rand.NewPCG(1, 2)), newDedupWindow(), map[hash]dedupEntry{}
+	for i := range uint64(20_000) {
+		id := hash{5: byte(random.IntN(3)), 15: byte(random.IntN(4))}
+		old, known := want[id]
+		got, found := w.get(id)
+		require.Equal(t, known, found)
+		require.Equal(t, old, got)
+		if known && random.IntN(2) == 0 {
+			w.delete(old)
+			delete(want, id)
+		} else {
+			want[id] = dedupEntry{id: id, index: i, due: deadlineMax - random.Int64N(3)}
+			require.Equal(t, known, w.set(want[id]))
+		}
+		keys := map[idKey]bool{}
+		for _, x := range want {
+			keys[x.key()] = true
+		}
+		require.Equal(t, len(want), w.len())
+		require.Equal(t, len(keys), w.keys.Len())
 	}
 }
 

@@ -17,7 +17,7 @@ type dedupEntry struct {
 }
 
 // IDBytes is about the memory of an ID in both trees of a window.
-const IDBytes = 130
+const IDBytes = 115
 
 const (
 	// entriesDegree makes a full node of entries just fit a size class of the allocator: 57 of 56 bytes in 3,200.
@@ -26,11 +26,16 @@ const (
 	trimEvery = 256 // new entries, see trim
 )
 
-// dueID is the key of a dedupEntry.
-type dueID struct {
-	due int64
-	id  hash
+// idKey says when an ID with this prefix is due, which leads to its dedupEntry. In rare cases, several IDs have
+// one prefix, or even one key.
+type idKey struct {
+	prefix idPrefix
+	due    millis
 }
+
+type idPrefix [6]byte
+
+func (x *dedupEntry) key() idKey { return idKey{idPrefix(x.id[:]), millisOf(x.due)} }
 
 // dedupWindow has the message IDs that were published to a queue or topic within its
 // deduplication window. It exists while there are IDs.
@@ -43,16 +48,21 @@ type dedupWindow struct {
 	armedAt   int64                     // time of its timer; 0: none
 	untrimmed int                       // new entries since the last trim
 
-	keys *btree.BTreeG[dueID] // by ID; derived, and must not be read in a Snapshot, as it is changed in place
+	keys *btree.BTreeG[idKey] // by prefix and time; derived, and must not be read in a Snapshot, as it is changed in place
 }
 
 func newDedupWindow() *dedupWindow {
 	byDue := func(a, b dedupEntry) bool {
 		return a.due < b.due || (a.due == b.due && bytes.Compare(a.id[:], b.id[:]) < 0)
 	}
-	byID := func(a, b dueID) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }
+	byPrefix := func(a, b idKey) bool {
+		if a.prefix == b.prefix {
+			return a.due.int64() < b.due.int64()
+		}
+		return bytes.Compare(a.prefix[:], b.prefix[:]) < 0
+	}
 	entries := btree.NewBTreeGOptions(byDue, btree.Options{NoLocks: true, Degree: entriesDegree})
-	return &dedupWindow{entries: entries, keys: btree.NewBTreeGOptions(byID, noLocks)}
+	return &dedupWindow{entries: entries, keys: btree.NewBTreeGOptions(byPrefix, noLocks)}
 }
 
 // clone returns a copy that can change while a snapshot reads w. The two share keys, which no snapshot reads.
@@ -73,23 +83,27 @@ func (w *dedupWindow) len() int {
 	return w.entries.Len()
 }
 
-func (w *dedupWindow) get(id hash) (dedupEntry, bool) {
+func (w *dedupWindow) get(id hash) (x dedupEntry, found bool) {
 	if w == nil {
-		return dedupEntry{}, false
+		return x, false
 	}
-	key, ok := w.keys.Get(dueID{id: id})
-	if !ok {
-		return dedupEntry{}, false
-	}
-	return w.entries.Get(dedupEntry{id: id, due: key.due})
+	prefix := idPrefix(id[:])
+	w.keys.Ascend(idKey{prefix: prefix}, func(k idKey) bool {
+		if k.prefix == prefix {
+			x, found = w.entries.Get(dedupEntry{id: id, due: k.due.int64()})
+		}
+		return k.prefix == prefix && !found
+	})
+	return x, found
 }
 
 // set adds an entry, and reports whether it replaces one with the same ID.
 func (w *dedupWindow) set(x dedupEntry) bool {
-	old, replaced := w.keys.Set(dueID{x.due, x.id})
+	old, replaced := w.get(x.id)
 	if replaced {
-		w.entries.Delete(dedupEntry{id: x.id, due: old.due})
+		w.delete(old)
 	}
+	w.keys.Set(x.key())
 	w.entries.Set(x)
 	if w.untrimmed++; w.untrimmed == trimEvery {
 		w.trim()
@@ -113,7 +127,12 @@ func (w *dedupWindow) trim() {
 
 func (w *dedupWindow) delete(x dedupEntry) {
 	w.entries.Delete(x)
-	w.keys.Delete(dueID{id: x.id})
+	key, first, shared := x.key(), dedupEntry{due: x.due}, false
+	copy(first.id[:], key.prefix[:])
+	w.entries.Ascend(first, func(next dedupEntry) bool { shared = next.key() == key; return false })
+	if !shared {
+		w.keys.Delete(key)
+	}
 }
 
 // A large window is sorted in up to partsMax parts of at least partLeast entries, which needs little memory.
@@ -152,12 +171,14 @@ type idLoader struct {
 	late   []dedupEntry
 }
 
-// add adds an ID to a window, or returns false if it is not above all IDs there.
+// add adds an ID to a window. It returns false unless the IDs of each window come in a row, and ascend.
 func (l *idLoader) add(w *dedupWindow, x dedupEntry) bool {
 	if w != l.window {
 		l.flush()
-		top, _ := w.keys.Max()
-		l.window, l.count, l.last = w, w.len(), top.id
+		if w.len() > 0 {
+			return false
+		}
+		l.window, l.count = w, 0
 	}
 	if l.count > 0 && bytes.Compare(l.last[:], x.id[:]) >= 0 {
 		return false
