@@ -47,8 +47,8 @@ const (
 	skewFault = "clock"
 
 	// steadyLost is how much time the steady clock may lose when leaders are killed: the
-	// delay with which the other nodes received their last entries. No such bound holds for
-	// faults other than killFault, so lateness is not checked in runs with them.
+	// delay with which the other nodes received their last entries, and 100 ms at a restart of all. No such
+	// bound holds for faults other than killFault, so late delays are not checked in runs with them.
 	steadyLost = 250 * time.Millisecond
 	killFault  = "kill"
 )
@@ -166,7 +166,10 @@ func due(p *history.Op) int64 { return p.Call + int64(p.Value)*int64(time.Millis
 // not one that was granted late.
 func (t Timed) expiring(v *Verdict, run *history.Run, slack int64) {
 	grants := newGrants(run)
-	inTime, expired := int64(0), int64(0)
+	inTime, expired, late := int64(0), int64(0), slack
+	if len(run.Faults) > 0 {
+		late += int64(steadyLost)
+	}
 	for _, m := range newLedger(run, t.Workload, t.Expiring).messages {
 		p := m.publish
 		if p == nil {
@@ -182,7 +185,7 @@ func (t Timed) expiring(v *Verdict, run *history.Run, slack int64) {
 			inTime++
 		}
 		for _, d := range m.source.deliveries {
-			if over := due(p) - p.Call; p.Outcome == history.OK && grants.earliest(d) > p.Return+over+slack {
+			if over := due(p) - p.Call; p.Outcome == history.OK && grants.earliest(d) > p.Return+over+late {
 				v.Add(KindTooLate, d.Call, "its time was over at %.3fs, and it was granted after %.3fs: %s",
 					float64(p.Return+over)/1e9, float64(grants.earliest(d))/1e9, d)
 			}

@@ -96,3 +96,27 @@ func TestTimed(t *testing.T) {
 	d.Call = late.Ended
 	require.Equal(t, Valid, c.Check(late).Result, "granted in time, and seen late")
 }
+
+func TestExpiryMayBeLateByWhatTheSteadyClockLosesInAFault(t *testing.T) {
+	kill := []history.Fault{{Name: "kill all"}}
+	for _, c := range []struct {
+		late   time.Duration
+		faults []history.Fault
+		valid  bool
+	}{
+		{2 * wallSlack, nil, false},
+		{2 * wallSlack, kill, true},
+		{2*wallSlack + steadyLost, kill, false},
+	} {
+		b := newBook()
+		k, id := b.publish(1, history.OK, true)
+		b.run.Ops[len(b.run.Ops)-1].Value = 500
+		b.tick(500*time.Millisecond + c.late)
+		newer, newerID := b.publish(2, history.OK, true)
+		b.settle(history.Ack, b.deliver(3, newer, newerID, 1), history.OK)
+		b.settle(history.Ack, b.deliver(3, k, id, 1), history.OK)
+		run := b.close()
+		run.Faults = c.faults
+		require.Equal(t, c.valid, Timed{Workload: "w", Expiring: []string{testQueue}}.Check(run).Result == Valid, "%+v", c)
+	}
+}
