@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -156,5 +157,24 @@ func TestTheHeapLeavesRoomForCopiesOfQueuesOnlyBesideIDs(t *testing.T) {
 		few := room()
 		s.declare("third", remembering, client.QueueOptions{})
 		require.Greater(t, room(), few)
+	})
+}
+
+func TestNoLossIsOfferedForASmallQueueThatIDsHaveCrowdedOut(t *testing.T) {
+	idsTest(t, 1, func(t *testing.T, s *takeStage, _ func(int64)) {
+		advice := func(queue string) string {
+			sh, h := s.a.replicas.get(0).shard, dispatch.HeldQueue{}
+			h.Name, h.Cause = queue, api.CauseMemory
+			sh.group.View(func(v fsm.View) {
+				q, _ := v.Queue(queue)
+				h.ID, h.Backlog = q.Incarnation, v.Backlog(q.Incarnation)
+			})
+			return fmt.Sprint(readHeld(t.Context(), sh, h, nil).summary())
+		}
+		require.Contains(t, advice("other"), "queue purge", "a few IDs are not the cause")
+		s.publishIDs("payments", 200)
+		require.Regexp(t, "Deduplication IDs .*consumers.*Wait until IDs expire", advice("other"))
+		require.NotContains(t, advice("other"), "deletes")
+		require.Contains(t, advice("payments"), "queue purge", "its messages are worth it")
 	})
 }

@@ -208,6 +208,7 @@ type heldReport struct {
 	letterReport
 	version       command.Version
 	manyIDs       bool   // see purgedPart
+	crowdingIDs   uint64 // the memory of the shard's IDs, if these hold it, and deleting its messages would not help
 	mostlyLetters bool   // its dead letters take more room than its messages
 	others        uint32 // see api.HeldQueue
 }
@@ -219,6 +220,9 @@ func readHeld(ctx context.Context, sh *shard, h dispatch.HeldQueue, all []dispat
 		r.manyIDs = hasManyOfTheIDs(s, &r.queue)
 		r.mostlyLetters = s.Backlog(h.ID).MostlyDead(h.Cause)
 	})
+	if _, room := sh.dispatcher.Rooms(); h.Cause == api.CauseMemory && !h.OnlySlowed && int64(h.Backlog.Memory) < room.Reserve/smallPart {
+		r.crowdingIDs = sh.dispatcher.CrowdingIDs()
+	}
 	r.queue.Polled = polledQueues(ctx, sh)(h.ID)
 	return r
 }
@@ -262,6 +266,9 @@ func (r *heldReport) detail() string {
 	if r.OnlySlowed {
 		return size
 	}
+	if r.crowdingIDs > 0 {
+		return "Deduplication IDs take about " + bytesize.Bytes(r.crowdingIDs).Rounded() + " of memory in its shard, and leave too little for it. " + size
+	}
 	return "It is too large for the " + resource + " that is left. " + size
 }
 
@@ -277,6 +284,9 @@ func (r *heldReport) remedies() (all []api.Remedy) {
 	if r.Backlog.LeakOf > 0 {
 		return []api.Remedy{{Text: "Repair the program that declares these queues. Let the policy key expires remove the unused ones, " +
 			"whose messages are then lost, or " + more + "."}}
+	}
+	if r.crowdingIDs > 0 {
+		return []api.Remedy{r.offer("Start or add consumers.", remedy.Ferry("consumer list", r.Name), ""), waitForIDs}
 	}
 	if r.CrowdedOut {
 		all = []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
