@@ -162,19 +162,24 @@ func TestTheHeapLeavesRoomForCopiesOfQueuesOnlyBesideIDs(t *testing.T) {
 
 func TestNoLossIsOfferedForASmallQueueThatIDsHaveCrowdedOut(t *testing.T) {
 	idsTest(t, 1, func(t *testing.T, s *takeStage, _ func(int64)) {
-		advice := func(queue string) string {
+		report := func(queue string) *heldReport {
 			sh, h := s.a.replicas.get(0).shard, dispatch.HeldQueue{}
 			h.Name, h.Cause = queue, api.CauseMemory
 			sh.group.View(func(v fsm.View) {
 				q, _ := v.Queue(queue)
 				h.ID, h.Backlog = q.Incarnation, v.Backlog(q.Incarnation)
 			})
-			return fmt.Sprint(readHeld(t.Context(), sh, h, nil).summary())
+			return readHeld(t.Context(), sh, h, nil)
 		}
+		advice := func(queue string) string { return fmt.Sprint(report(queue).summary()) }
 		require.Contains(t, advice("other"), "queue purge", "a few IDs are not the cause")
 		s.publishIDs("payments", 200)
 		require.Regexp(t, "Deduplication IDs .*consumers.*Wait until IDs expire", advice("other"))
 		require.NotContains(t, advice("other"), "deletes")
 		require.Contains(t, advice("payments"), "queue purge", "its messages are worth it")
+
+		dead := report("other")
+		dead.mostlyLetters = true // on so small a node, one real letter would be a large backlog
+		require.Equal(t, []api.Remedy{waitForIDs}, dead.remedies(), "consumers do not get dead letters")
 	})
 }

@@ -286,7 +286,10 @@ func (r *heldReport) remedies() (all []api.Remedy) {
 			"whose messages are then lost, or " + more + "."}}
 	}
 	if r.crowdingIDs > 0 {
-		return []api.Remedy{r.offer("Start or add consumers.", remedy.Ferry("consumer list", r.Name), ""), waitForIDs}
+		if !r.mostlyLetters {
+			all = append(all, r.offer("Start or add consumers.", remedy.Ferry("consumer list", r.Name), ""))
+		}
+		return append(all, waitForIDs)
 	}
 	if r.CrowdedOut {
 		all = []api.Remedy{{Text: "A much larger queue has taken the space. Free that queue, which the cluster's status names first."}}
