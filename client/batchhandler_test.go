@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -106,6 +107,38 @@ func TestStopRunsTheBatchThatCollectsAndCancelReturnsIt(t *testing.T) {
 		require.Empty(t, begun)
 		require.Equal(t, []string{"ack 1", "ack 2", "nack 3"}, c.settledAfter(0))
 		require.Equal(t, api.ReasonUnstarted, c.settles()[2].Reason)
+	})
+}
+
+// lastChildFirst is a context that ends its children in reverse order. Those of package context use any order.
+type lastChildFirst struct {
+	context.Context
+	children []func()
+}
+
+func (c *lastChildFirst) Value(any) any { return nil } // or package context would not call AfterFunc
+
+func (c *lastChildFirst) AfterFunc(f func()) func() bool {
+	c.children = append(c.children, f)
+	return func() bool { return false }
+}
+
+func TestCancelReturnsTheBatchInWhateverOrderContextsEnd(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		parent, cancel := context.WithCancel(t.Context())
+		ctx := &lastChildFirst{Context: parent}
+		k, begun := consumeBatches(ctx, t, conn, BatchOptions{Size: 9, Wait: time.Hour}, acceptBatch)
+		c.deliver(1, 1, false, "a")
+		synctest.Wait()
+		cancel()
+		for _, end := range slices.Backward(ctx.children) {
+			end()
+			synctest.Wait()
+		}
+		<-k.Done()
+		require.Empty(t, begun)
+		require.Equal(t, []string{"nack 1"}, c.settledAfter(0))
+		require.ErrorIs(t, k.Err(), context.Canceled)
 	})
 }
 

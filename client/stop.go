@@ -210,8 +210,10 @@ func (k *Consumer) waitFor(answered <-chan struct{}) bool {
 func (k *Consumer) watch(ctx context.Context) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	// The consumer's own context may end slightly later than its parent.
-	k.unwatch = context.AfterFunc(ctx, func() { k.stopFor(ctx.Err()) })
+	k.unwatch = context.AfterFunc(ctx, func() {
+		<-k.ctx.Done() // it may end slightly later than its parent, and until then a collected batch would run
+		k.stopFor(ctx.Err())
+	})
 }
 
 // waitSettled waits until every settle is answered. It does not wait for messages that the
