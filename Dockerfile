@@ -1,6 +1,6 @@
 # Builds FerryMQ from source: docker build -t ferrymq:local .
 # `make image` uses only the last stage, with a program that was compiled outside of Docker.
-ARG GO_IMAGE=golang:1.26.8-alpine
+ARG GO_IMAGE=golang:1.27.5-alpine
 ARG BASE_IMAGE=busybox:1.37-musl
 
 FROM --platform=${BUILDPLATFORM:-linux} ${GO_IMAGE} AS build

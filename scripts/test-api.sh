@@ -7,7 +7,7 @@ set -eu
 cd "$(dirname "$0")/.."
 commit=$1
 packages="client client/definitions design ferrytest transport/api transport/access transport/table"
-apidiff=golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
+apidiff=golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -1,6 +1,6 @@
 module github.com/ferrymq/ferrymq/adapters/otel
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
@@ -11,7 +11,7 @@ require (
 )
 
 require (
-	github.com/cenkalti/backoff/v5 v5.0.3 // indirect
+	github.com/cenkalti/backoff/v7 v7.1.5 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect

@@ -2,8 +2,8 @@ package definitions
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 
-	"github.com/go-json-experiment/json/jsontext"
 	"go.yaml.in/yaml/v3"
 )
 

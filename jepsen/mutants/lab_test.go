@@ -85,7 +85,7 @@ func TestTwice(t *testing.T) {
 func project(t *testing.T) (root string) {
 	root = t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod": "module tiny\n\ngo 1.26\n", "cmd/ferry/main.go": program,
+		"go.mod": "module tiny\n\ngo 1.27\n", "cmd/ferry/main.go": program,
 		"add/add.go": adder, "add/add_test.go": sums,
 		".gitignore": "/big\n", "big": "not copied",
 	} {

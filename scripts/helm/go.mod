@@ -1,8 +1,8 @@
 // Pins the Helm that make test-chart builds. No other module imports it.
-// Keep the versions equal to those of ../release, or CI compiles k8s.io/api twice.
+// Helm v4.3.3 does not compile with Kubernetes v0.38.
 module github.com/ferrymq/ferrymq/scripts/helm
 
-go 1.26.8
+go 1.27.5
 
 tool helm.sh/helm/v4/cmd/helm
 

@@ -171,7 +171,7 @@ func Parse(text []byte) (Document, error) {
 		return Document{}, errors.New("the access document is empty")
 	}
 	var d Document
-	// Whether the offsets in errors count leading white space depends on the version of Go.
+	// The offsets in errors do not always count leading white space.
 	start := len(text) - len(bytes.TrimLeft(text, " \t\r\n"))
 	in := json.NewDecoder(bytes.NewReader(text[start:]))
 	in.DisallowUnknownFields()

@@ -3,13 +3,12 @@ package rabbitmq
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/permission"
 	"github.com/ferrymq/ferrymq/transport/access"

@@ -20,7 +20,8 @@ func describeCommands() (all []string) {
 			if byDefault == "0" && f.Value.String() == "0s" {
 				byDefault = "0s" // the same duration
 			}
-			line := fmt.Sprintf("%s --%s %s default=%q", c.CommandPath(), f.Name, f.Value.Type(), byDefault)
+			kind := strings.TrimPrefix(f.Value.Type(), "*api.Durability") // the pflag of the releases gave a TextVar no type
+			line := fmt.Sprintf("%s --%s %s default=%q", c.CommandPath(), f.Name, kind, byDefault)
 			if f.Shorthand != "" {
 				line += " short=-" + f.Shorthand
 			}
