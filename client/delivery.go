@@ -483,12 +483,10 @@ func settleFor(err error) (op string, item api.SettleItem) {
 		return "reject", rejectItem(err.Error())
 	}
 	o := nackOptions{reason: ReasonMessage, text: err.Error()}
-	var later retryAfter
-	if errors.As(err, &later) {
+	if later, ok := errors.AsType[retryAfter](err); ok {
 		o.delay = later.delay
 	}
-	var others downstream
-	if errors.As(err, &others) {
+	if _, ok := errors.AsType[downstream](err); ok {
 		o.reason = ReasonDownstream
 	}
 	return "nack", o.item()

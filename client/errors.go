@@ -278,8 +278,7 @@ func (e *Error) about(op, resource string) *Error {
 
 // about adds the operation and resource to an error, and converts other errors to *Error.
 func about(err error, op, resource string) error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.about(op, resource)
 	}
 	wire := transport.AsError(err)

@@ -15,7 +15,7 @@ import (
 
 func TestEveryCodeHasASentinel(t *testing.T) {
 	seen := map[error]api.Code{}
-	for code := api.Code(0); code < 512; code++ {
+	for code := range api.Code(512) {
 		if strings.HasPrefix(code.String(), "code ") || code.Accepted() {
 			continue // a number without a code, or a success
 		}

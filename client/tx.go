@@ -349,8 +349,7 @@ func (t *Tx) begin() (began []*settle, items []api.SettleItem, err error) {
 		s, err := each.d.beginInTx(each.op, each.item)
 		if err != nil {
 			endInTx(began, nil, asError(err)) // the deliveries that have begun stay leased
-			var e *Error
-			if errors.As(err, &e) {
+			if e, ok := errors.AsType[*Error](err); ok {
 				e.Delivery = each.d
 			}
 			return nil, nil, err

@@ -61,7 +61,7 @@ func parseURL(raw string) ([]string, error) {
 	}
 	seen := map[string]bool{}
 	var addrs []string
-	for _, part := range strings.Split(rest, ",") {
+	for part := range strings.SplitSeq(rest, ",") {
 		addr, err := parseAddress(strings.TrimSpace(part))
 		if err != nil {
 			return nil, invalid(err.Error())

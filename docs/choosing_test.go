@@ -53,7 +53,7 @@ func TestTablesOfChoosing(t *testing.T) {
 	text, err := os.ReadFile("guides/choosing.md")
 	require.NoError(t, err)
 	tables := 0
-	for _, block := range strings.Split(string(text), "\n\n") {
+	for block := range strings.SplitSeq(string(text), "\n\n") {
 		lines := strings.Split(strings.TrimSpace(block), "\n")
 		if !strings.HasPrefix(lines[0], "|") {
 			continue

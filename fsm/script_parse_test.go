@@ -127,7 +127,7 @@ func (l *scriptLine) settings() api.QueueSettings {
 
 func (r *script) parse(text string) command.Command {
 	l := &scriptLine{r: r, set: map[string]string{}, known: map[string]bool{}}
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		if k, v, ok := strings.Cut(f, "="); ok {
 			if _, twice := l.set[k]; twice {
 				r.t.Fatalf("%s twice: %q", k, text)

@@ -262,8 +262,7 @@ func (c *Conn) ReadFrame(buf []byte) (Frame, error) {
 		c.offset += int64(f.Size())
 		return f, nil
 	}
-	var wrong *FrameError
-	if errors.As(err, &wrong) {
+	if wrong, ok := errors.AsType[*FrameError](err); ok {
 		wrong.Offset += c.offset
 		wrong.Of = "stream"
 		return Frame{}, err

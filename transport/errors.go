@@ -34,12 +34,10 @@ func (e *Error) Is(target error) bool {
 // AsError converts any error to an *Error. It returns the *Error that err wraps, an
 // Error with the code of a FrameError, or one with CodeInternal.
 func AsError(err error) *Error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
-	var frame *FrameError
-	if errors.As(err, &frame) {
+	if frame, ok := errors.AsType[*FrameError](err); ok {
 		return Errorf(frame.Code(), "%s", err.Error())
 	}
 	return Errorf(api.CodeInternal, "%s", err.Error())

@@ -175,8 +175,7 @@ func FuzzPreface(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, err := ReadPreface(bytes.NewReader(b))
 		if err != nil {
-			var wrong *FrameError
-			if !errors.As(err, &wrong) {
+			if _, ok := errors.AsType[*FrameError](err); !ok {
 				t.Fatalf("untyped error: %v", err)
 			}
 			return

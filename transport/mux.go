@@ -140,8 +140,7 @@ func (m *Mux) serve(c *muxConn) {
 	defer m.wg.Done()
 	p, err := m.preface(c)
 	if err != nil {
-		var wrong *FrameError
-		if errors.As(err, &wrong) {
+		if _, ok := errors.AsType[*FrameError](err); ok {
 			if !errors.Is(err, ErrTruncated) { // health checks connect and send no data
 				LogRefusal(c, err)
 			}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -187,9 +188,7 @@ func TestStoreAgainstMap(t *testing.T) {
 				same(view, pinned)
 			}
 			view, pinned = s.View(), map[id][]byte{}
-			for k, v := range model {
-				pinned[k] = v
-			}
+			maps.Copy(pinned, model)
 		}
 		for k, v := range model {
 			if r, err := s.Get(k.index, k.position); err != nil || !bytes.Equal(r.data, v) {

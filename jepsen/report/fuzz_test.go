@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"strings"
 	"testing"
@@ -66,9 +67,7 @@ func FuzzRead(f *testing.F) {
 			data = zip(t, data)
 		}
 		files := fstest.MapFS{}
-		for name, file := range whole {
-			files[name] = file
-		}
+		maps.Copy(files, whole)
 		files[names[int(which)%len(names)]] = &fstest.MapFile{Data: data}
 		d, err := read(files, smallLimits)
 		if err != nil {
@@ -109,9 +108,7 @@ func TestDamagedFolders(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := fstest.MapFS{}
-			for name, file := range whole {
-				files[name] = file
-			}
+			maps.Copy(files, whole)
 			files[c.file] = &fstest.MapFile{Data: c.data}
 			_, err := read(files, smallLimits)
 			require.ErrorContains(t, err, c.want)

@@ -343,10 +343,8 @@ func (c *Config) validateCluster(m *mistakes) {
 }
 
 func (m *mistakes) oneOf(name, value string, allowed ...string) {
-	for _, a := range allowed {
-		if value == a {
-			return
-		}
+	if slices.Contains(allowed, value) {
+		return
 	}
 	m.add(name, "%q is none of %q", value, allowed)
 }

@@ -39,7 +39,7 @@ func TestPrefixIsSpreadByItsNextWord(t *testing.T) {
 	}
 	// Queues are where this hash has put them, so it must never change.
 	var owners []uint32
-	for _, word := range strings.Fields("a b c d orders clicks tenant-1 tenant-2") {
+	for word := range strings.FieldsSeq("a b c d orders clicks tenant-1 tenant-2") {
 		owners = append(owners, table.Owner("web."+word))
 	}
 	require.Equal(t, []uint32{2, 1, 0, 3, 0, 0, 2, 2}, owners)

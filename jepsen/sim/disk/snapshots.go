@@ -30,8 +30,8 @@ type snapshots struct{ s *Session }
 
 func (f snapshots) List() (metas []*raft.SnapshotMeta, _ error) {
 	f.s.look(func(m *image) {
-		for i := len(m.snaps) - 1; i >= 0; i-- {
-			meta := m.snaps[i].meta
+		for _, snap := range slices.Backward(m.snaps) {
+			meta := snap.meta
 			metas = append(metas, &meta)
 		}
 	})

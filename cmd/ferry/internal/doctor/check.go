@@ -91,7 +91,7 @@ func (c *check) inUse(err error) error {
 func (c *check) all(groups []uint32, identityFaults map[string]error) error {
 	c.catalog()
 	c.identity(identityFaults)
-	for _, text := range strings.Fields(c.id.Stored) {
+	for text := range strings.FieldsSeq(c.id.Stored) {
 		if n, err := strconv.ParseUint(text, 10, 32); err == nil {
 			groups = append(groups, uint32(n))
 		}

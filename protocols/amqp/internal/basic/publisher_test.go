@@ -2,6 +2,7 @@ package basic
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,9 +54,9 @@ func answerBackwards(t *testing.T, outcomes ...error) (frames []string, stored u
 			m.exchange, m.mandatory = "x", true
 			list = append(list, m)
 		}
-		for i := len(list) - 1; i >= 0; i-- {
+		for i, l := range slices.Backward(list) {
 			require.Zero(t, stored)
-			list[i].done(client.Receipt{}, outcomes[i])
+			l.done(client.Receipt{}, outcomes[i])
 			synctest.Wait()
 		}
 		frames = sent.list
