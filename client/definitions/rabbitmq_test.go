@@ -213,6 +213,7 @@ var rabbitMistakes = map[string]string{
 	`"queues":{"name":"q"}`:                                                  "queues: want a list",
 	`"queues":[{"name":"a"},{"name":"q","durable":1}]`:                       "queues, entry 2: durable: want true or false",
 	`"queues":[7]`:                                                           "queues, entry 1: want an object",
+	`"metadata":{"default_queue_type":7}`:                                    "metadata: default_queue_type: want a text",
 	`"queues":[{}]`:                                                          "a name has 1 to 255 bytes",
 	`"queues":[{"name":"q","arguments":7}]`:                                  "one JSON object",
 	`"exchanges":[{"name":"x"}]`:                                             `exchange "x": type is missing`,
@@ -232,6 +233,11 @@ func TestRabbitMQMistakesAreNamedByLine(t *testing.T) {
 		assert.Regexp(t, "^r.json:3: [^\n]*$", err.Error())
 		assert.ErrorContains(t, err, want)
 	}
+}
+
+func TestRabbitMQMistakeInAVhostNamesItsKey(t *testing.T) {
+	_, err := definitions.Read("r.json", []byte(`{"rabbit_version":"4.0.0","vhosts":[{"name":"a","metadata":7}]}`))
+	assert.ErrorContains(t, err, "vhosts, entry 1: metadata: want an object")
 }
 
 func TestRabbitMQPatternThatNeverEndsIsAMistake(t *testing.T) {

@@ -179,6 +179,7 @@ func TestAnswersHaveTheFieldsThatRabbitmqadmin2Requires(t *testing.T) {
 	c.get("users/app").has(described)
 	c.want(204, "PUT users/app "+described)
 	c.want(400, `PUT users/app {"tags": [], "password_hash": ""}`)
+	require.Contains(t, c.want(400, `PUT users/app {"tags": 7}`).text, "body.tags cannot be a JSON number")
 }
 
 func TestNServiceBusLiftsTheDeliveryLimitAtItsStart(t *testing.T) {

@@ -197,11 +197,15 @@ type tags string
 
 func (t *tags) UnmarshalJSON(data []byte) error {
 	var list []string
-	if json.Unmarshal(data, &list) != nil {
-		return json.Unmarshal(data, (*string)(t))
+	if json.Unmarshal(data, &list) == nil {
+		*t = tags(strings.Join(list, ","))
+		return nil
 	}
-	*t = tags(strings.Join(list, ","))
-	return nil
+	err := json.Unmarshal(data, (*string)(t))
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		e.Field = "tags" // package json adds no field to the errors of this method
+	}
+	return err
 }
 
 func putVhost(c *call) error {

@@ -3,6 +3,7 @@ package rabbitmq
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -228,9 +229,14 @@ func (r *reader) decode(path string, it item, into any) bool {
 // object is an object of JSON. RabbitMQ writes some empty ones as [].
 type object[T any] struct{ value T }
 
-func (o *object[T]) UnmarshalJSON(text []byte) error {
-	if len(bytes.Trim(text, "[] \t\r\n")) == 0 {
-		return nil
+func (o *object[T]) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	text, err := in.ReadValue()
+	if err != nil || len(bytes.Trim(text, "[] \t\r\n")) == 0 {
+		return err
 	}
-	return json.Unmarshal(text, &o.value)
+	err = json.Unmarshal(text, &o.value)
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && e.Field == "" {
+		e.Field = in.StackPointer().LastToken() // package json adds no field to the errors of this method
+	}
+	return err
 }

@@ -222,7 +222,7 @@ func flagError(_ *cobra.Command, err error) error {
 
 func parseFault(e *pflag.InvalidValueError) string {
 	switch kind := e.GetFlag().Value.Type(); {
-	case errors.Is(e, strconv.ErrRange):
+	case isOutOfRange(kind, e.GetValue()):
 		return "is out of range"
 	case strings.HasPrefix(kind, "uint"):
 		return "is no whole number of 0 and more"
@@ -234,6 +234,20 @@ func parseFault(e *pflag.InvalidValueError) string {
 		return "is neither true nor false"
 	}
 	return "is not possible: " + e.Unwrap().Error()
+}
+
+// isOutOfRange reports whether a refused value is a number of the flag's kind. The errors of pflag do not tell.
+func isOutOfRange(kind, text string) bool {
+	err := strconv.ErrSyntax
+	switch {
+	case strings.HasPrefix(kind, "uint"):
+		_, err = strconv.ParseUint(text, 0, 64)
+	case strings.HasPrefix(kind, "int"):
+		_, err = strconv.ParseInt(text, 0, 64)
+	case strings.HasPrefix(kind, "float"):
+		_, err = strconv.ParseFloat(text, 64)
+	}
+	return !errors.Is(err, strconv.ErrSyntax)
 }
 
 // words makes a shell complete the value of a flag.
