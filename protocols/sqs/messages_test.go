@@ -19,13 +19,13 @@ import (
 
 func TestMessages(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
-		"have the names of Amazon":    namesOfAmazon,
-		"keep the trace of a request": traceOfRequest,
-		"answer a late change":        lateChange,
-		"arrive unchanged":            bodyArrives,
-		"keep their attributes":       attributesArrive,
-		"are refused by name":         badMessages,
-		"cross doors":                 crossDoors,
+		"have the names of Amazon":                            namesOfAmazon,
+		"keep the trace of a request":                         traceOfRequest,
+		"answer a late change":                                lateChange,
+		"arrive unchanged":                                    bodyArrives,
+		"keep their attributes":                               attributesArrive,
+		"are refused by name":                                 badMessages,
+		"cross doors":                                         crossDoors,
 		"a large message of another client is received whole": largeMessageOfAnotherClient,
 		"are hidden and return":                               visibility,
 		"are deleted by their newest handle":                  handles,
