@@ -33,7 +33,6 @@ func TestTheFlowOfTheShopCanBeReadOnALaptop(t *testing.T) {
 		name, event string
 		from, to    []string
 	}{
-		{"customers", "", nil, []string{orders.Checkout}},
 		{"checkout", "order.created", []string{orders.Checkout}, []string{orders.Prices, orders.Ledger}},
 		{"pricing", "", []string{orders.Prices}, nil},
 		{"payment", "order.refused", []string{orders.Payment, orders.Refunds}, []string{orders.Inventory, orders.Ledger}},
@@ -41,6 +40,7 @@ func TestTheFlowOfTheShopCanBeReadOnALaptop(t *testing.T) {
 		{"shipping", "order.shipped", []string{orders.Shipping}, []string{orders.Ledger}},
 		{"accounting", "", []string{orders.Ledger}, nil},
 		{"notify", "", []string{orders.Email, orders.Push}, nil},
+		{"customers", "", nil, []string{orders.Checkout}},
 	} {
 		service := dial(t, c, s.name)
 		for _, queue := range s.from {
@@ -66,7 +66,8 @@ func TestTheFlowOfTheShopCanBeReadOnALaptop(t *testing.T) {
 	b := startBrowser(t)
 	b.do(chromedp.EmulateViewport(1366-scrollbar, 650))
 	b.open(c.Nodes()[0], "flow")
-	for _, text := range []string{"breaker open", "1 dead letter", "order.created", "notify\n1 replica"} {
+	// A node collects the publishers only once a second. The customers have published last.
+	for _, text := range []string{"customers", "breaker open", "1 dead letter", "order.created", "notify\n1 replica"} {
 		b.waitFor("#flow", text)
 	}
 	b.screenshot("flow-shop", chromedp.CaptureScreenshot())
