@@ -5,11 +5,10 @@ VERSION   ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' $(CLI)/version.go)
 COMMIT    := $(shell git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/$(CLI).Version=$(VERSION) -X github.com/ferrymq/ferrymq/$(CLI).Commit=$(COMMIT)
 # The last release of each machine version, from version 1 on.
-RELEASES  := a5fe9ad 80cf660b 3b8d04a4 0ea65b3a 0064380b d99f8c0c 88edaa1e 3226c39e f0fe39af
+RELEASES  := a5fe9ad 80cf660b 3b8d04a4 0ea65b3a 0064380b d99f8c0c 88edaa1e 3226c39e f0fe39af c39d8892
 RELEASED  := $(lastword $(RELEASES))
 PROGRAMS  := $(RELEASES:%=build/released-%)
 OLD       := $(lastword $(PROGRAMS))
-FIRST     := $(firstword $(PROGRAMS))
 OLD_ENV   := FERRY_RELEASED='$(abspath $(OLD))' FERRY_RELEASES='$(CURDIR)/$(subst $() ,:$(CURDIR)/,$(PROGRAMS))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
@@ -84,7 +83,7 @@ static: ## build build/image/ferry, static and without the fault suite, for the 
 	@mkdir -p build/image
 	GOOS=linux go build -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
-release: ## build archives, Debian packages and checksums in build/release; VERSION=0.10.0, PLATFORMS=linux/amd64
+release: ## build archives, Debian packages and checksums in build/release; VERSION=0.11.0, PLATFORMS=linux/amd64
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
 
 ##@ CI
@@ -110,11 +109,11 @@ test-console: ## the web console in Chromium, alerts and dashboard in Prometheus
 test-clients: ## adapters, the workers in examples, and boto3, Celery, HAProxy and the Go SDK of AWS (installed from Debian if missing)
 	scripts/test-clients.sh
 
-test-access: build $(OLD) $(FIRST) ## TLS, users and rights with real processes (3 min; root)
+test-access: build $(OLD) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags access -count=1 -vet=off -parallel 6 -timeout 15m ./jepsen/access
 
 test-rolling: build $(OLD) ## upgrade a cluster of the last release under load, one node at a time, and go back
-	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -vet=off -timeout 15m ./jepsen -run '^TestRollingUpgrade$$/^last_release$$'
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -vet=off -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 
 test-release: ## run the README in a fresh clone, and in a fresh Debian with the package and the archive (root)
 	COMMIT='$(COMMIT)' scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
@@ -136,7 +135,7 @@ test-chart: image build/helm ## lint and render the Helm chart, check all files 
 build/helm: # go tool would ignore the flags above, and so compile the standard library again
 	go build -C scripts/helm -ldflags '-s -w' -o '$(abspath $@)' helm.sh/helm/v4/cmd/helm
 
-precompile: $(OLD) $(FIRST) # fills the build cache for test-console and test-clients
+precompile: $(OLD) # fills the build cache for test-console and test-clients
 	CGO_ENABLED=1 go list -export -test -race -tags console ./console >/dev/null
 	for adapter in adapters/*/; do CGO_ENABLED=1 go list -C $$adapter -export -test -race ./... >/dev/null || exit; done
 
@@ -157,20 +156,21 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
 	CGO_ENABLED=1 go test -race -tags long -timeout 1h -count=1 ./cluster/store ./jepsen/logcheck ./jepsen/report
 	CGO_ENABLED=1 go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
+	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestOlderDataFoldersAreRecoveredWithTheOtherStore$$'
 	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 	go test -tags e2e,long -count=1 ./examples/orders/harness -run '^TestLive'
 	go test -tags e2e,long -count=1 ./cmd/ferry -run '^TestAQuotaHoldsWithAKilledLeader$$'
 	go test -tags e2e,long -count=1 ./cmd/ferry/internal/cli -run '^TestANodeThatWasKilledForMemoryStartsAgain$$'
 
-test-overload: build build/released-f0fe39af ## ten overloads through the protocols, on nodes with 256 MiB (about 30 min; Linux); CELLS=follower/stall/amqp
+test-overload: build $(OLD) ## fifteen overloads through the protocols, on nodes with 256 MiB (about 35 min; Linux, root); CELLS=follower/stall/amqp
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,long -count=1 -v -timeout 90m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
 OVERLOAD = FERRY_BINARY='$(abspath $(or $(FERRY_BINARY),bin/ferry))' go test -tags e2e,long -count=1 -v -timeout 0 -parallel $(PARALLEL) ./jepsen/overload
 
 test-overload-random: SEEDS = 10
-test-overload-random: $(if $(FERRY_BINARY),,build) ## SEEDS random overloads from SEED on, PARALLEL at a time, on nodes in cgroups (2 min each; root)
-	$(OVERLOAD) -run '^TestRandomOverloads$$' -seed $(SEED) -seeds $(SEEDS)
+test-overload-random: $(if $(FERRY_BINARY),,build) ## three random overloads for each of SEEDS seeds from SEED on, PARALLEL at a time (2 min each; root); CELLS=fan-out
+	$(OVERLOAD) -run '^TestRandomOverloads$$/$(CELLS)' -seed $(SEED) -seeds $(SEEDS)
 
 test-overload-kept: $(if $(FERRY_BINARY),,build) ## the random overloads that have once failed (root); CELLS=name
 	$(OVERLOAD) -run '^TestKeptOverloads$$/$(CELLS)'
@@ -190,18 +190,15 @@ test-programs: build $(OLD) ## compare SEEDS random AMQP programs on this build 
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) GOGC=400 build/programs.test -test.run '^TestAMQPProgramsRunAsOnTheLastRelease$$' \
 		-test.parallel 16 -test.timeout 1h -from $(SEED) -programs $(SEEDS) -avoid=$(or $(AVOID),true)
 
-test-upgrade: test-upgrade-rolling test-upgrade-compatibility ## upgrade clusters of each release under load, and go back; old clients; messages of 16 MiB
+test-upgrade: test-upgrade-clusters test-upgrade-compatibility ## upgrade clusters of each release, and go back; clients of the last release; messages of 16 MiB
 
-.PHONY: test-upgrade-rolling test-upgrade-compatibility
-test-upgrade-rolling: build $(PROGRAMS)
-	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^TestRollingUpgrade$$' -seed $(SEED)
+.PHONY: test-upgrade-clusters test-upgrade-compatibility
+test-upgrade-clusters: build $(PROGRAMS)
+	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 20m ./jepsen -run '^Test(RollingUpgrade|OlderReleasesAreUpgradedAllAtOnce)$$' -seed $(SEED)
 
-test-upgrade-compatibility: build $(PROGRAMS)
+test-upgrade-compatibility: build $(OLD)
 	FERRY_BINARY='$(abspath bin/ferry)' $(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
-	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfReleasesAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
-	for old in $(filter-out $(FIRST) $(OLD),$(PROGRAMS)); do \
-		FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(CURDIR)'/$$old go test -tags access -count=1 -v -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$' || exit; \
-	done
+	$(OLD_ENV) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./cmd/ferry/internal/cli -run '^Test(ShardsOfTheLastReleaseAreUpgraded|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
 
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@
@@ -272,11 +269,3 @@ bench-dead-letters: build ## measure 100,000 and a million dead letters in nodes
 
 bench-timers: build ## how late a million timers arrive under a steady load (12 min); TIMERS='--n 100000 --window 60s'
 	bin/ferry bench timers $(TIMERS)
-
-# Earlier names of targets.
-.PHONY: gap gap-secure timers bench-letters test-doors
-gap: bench-failover
-gap-secure: bench-failover-secure
-timers: bench-timers
-bench-letters: bench-dead-letters
-test-doors: test-clients

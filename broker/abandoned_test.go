@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -29,7 +28,6 @@ func TestJobsPassPoisonWhoseWorkerNeedsThreeSecondsToRestart(t *testing.T) {
 				const jobs = 100
 				settings := client.QueueSettings{FailureLimit: 2, Retry: client.RetryPolicy{Max: c.retryMax}}
 				s := newTakeStage(t, settings, slices.Concat(slices.Repeat([]string{"poison"}, c.poison), slices.Repeat([]string{"job"}, jobs))...)
-				s.g.raise(command.VersionAbandoned)
 				var crashes []string
 				for done := 0; done < jobs; {
 					taken, err := s.far.Take(t.Context(), "q", client.TakeOptions{})
@@ -56,7 +54,6 @@ func TestALeftMessageGoesToTheBackOnlyInTheFirstHalfOfItsLife(t *testing.T) {
 	for age, next := range map[time.Duration]string{time.Second: "second", 6 * time.Second: "first"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTakeStage(t, client.QueueSettings{TTL: 10 * time.Second}, "first", "second")
-			s.g.raise(command.VersionLeft)
 			time.Sleep(age)
 			for _, want := range append(slices.Repeat([]string{"first"}, 10), next) {
 				taken, err := s.far.Take(t.Context(), "q", client.TakeOptions{})

@@ -2,13 +2,19 @@ package broker
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // awaitSample waits until heap, disk and lag were sampled once more. Use it only in a
@@ -104,6 +110,29 @@ func TestHeapAlarm(t *testing.T) {
 }
 
 // TestLagAlarm: a leader whose state is far behind its log refuses publishes.
+func TestNoLargeSubscriptionUnderTheMemoryAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var live atomic.Int64
+		g := newLeading(t, "a")
+		c := attached(t, startBroker(t, "a", g, nil, func(o *Options) {
+			o.Heap = func(int64, int64) (int64, int64) { return live.Load(), 800 }
+		}), 1)
+		g.raise(command.VersionLargeTopics)
+		topic := api.Exchange{Type: api.ExchangeDirect, Labels: []api.Label{{Name: snstopic.Label, Value: "true"}}}
+		c.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: c.header(), Name: "t", Exchange: topic})
+		subscribe := func(revision int64, bytes int) api.Code {
+			b := api.Binding{Source: "t", Destination: "q", Key: snstopic.Key("t", "q")}
+			b.Arguments = table.Append(table.Append(nil, snstopic.Revision, table.Int(revision)), snstopic.FilterPolicy, table.Text(`{"a":["`+strings.Repeat("x", bytes)+`"]}`))
+			return c.outcome(transport.OpBind, transport.Bind{OpHeader: c.header(), Binding: b})
+		}
+		require.Equal(t, api.CodeOK, subscribe(1, 5000))
+		live.Store(600)
+		awaitSample()
+		require.Equal(t, api.CodeBusy, subscribe(2, 6000))
+		require.Equal(t, api.CodeOK, subscribe(2, 1000))
+	})
+}
+
 func TestLagAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newLeading(t, "a")

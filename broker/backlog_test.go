@@ -15,7 +15,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -82,7 +81,7 @@ type coldBacklog struct {
 
 const coldMessages = 20
 
-func newColdBacklog(t *testing.T, v command.Version) *coldBacklog {
+func newColdBacklog(t *testing.T) *coldBacklog {
 	s := &coldBacklog{disk: &stuckDisk{resumed: make(chan struct{})}}
 	s.pair = newPair(t, smallBudget, func(o *Options) {
 		if f, ok := o.Groups[0].(*follower); ok {
@@ -90,7 +89,6 @@ func newColdBacklog(t *testing.T, v command.Version) *coldBacklog {
 			o.Groups[0] = s.replica
 		}
 	})
-	s.g.raise(v)
 	s.worker, s.other = attached(t, s.b, 1), attached(t, s.b, 2)
 	s.other.create("q")
 	s.other.create("other")
@@ -128,20 +126,18 @@ func (s *coldBacklog) wantBacklog(t *testing.T) {
 
 func TestBacklogInFilesHoldsUpNoOtherClient(t *testing.T) {
 	for name, c := range map[string]struct {
-		version command.Version
 		has     int // messages that the follower reports
 		noAck   bool
 		leftOut int // records
 	}{
-		"follower":                       {command.VersionLarge, coldMessages, false, coldMessages},
-		"lagging follower":               {command.VersionLarge, 5, false, 5},
-		"no replica or an older release": {command.VersionLarge, 0, false, 0},
-		"without acks":                   {command.VersionLarge, coldMessages, true, 0},
-		"older machine version":          {command.VersionTakes, coldMessages, false, 0},
+		"follower":         {coldMessages, false, coldMessages},
+		"lagging follower": {5, false, 5},
+		"no replica":       {0, false, 0},
+		"without acks":     {coldMessages, true, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newColdBacklog(t, c.version)
+				s := newColdBacklog(t)
 				if c.has > 0 {
 					s.replica.applied.Store(s.entries[c.has-1])
 				}
@@ -184,7 +180,7 @@ func TestBacklogInFilesHoldsUpNoOtherClient(t *testing.T) {
 
 func TestResponseInAFileHoldsUpNoOtherClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
+		s := newColdBacklog(t)
 		s.g.mu.Lock()
 		ref, err := s.g.state.Bodies().Get(s.entries[3], 0)
 		s.g.also = []fsm.Effect{{Kind: fsm.EffectAnswer, Node: "b", Session: sessionID(1), Epoch: 1, Body: ref}}
@@ -199,7 +195,7 @@ func TestResponseInAFileHoldsUpNoOtherClient(t *testing.T) {
 
 func TestConsumerIsClosedAfterItsDeliveriesFromFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
+		s := newColdBacklog(t)
 		s.startConsumer(s.worker, 100, true)
 		s.other.wantCode(s.other.send(transport.OpQueueDelete, transport.QueueDelete{OpHeader: s.other.header(), Queue: "q"}), api.CodeOK)
 		s.resume()
@@ -210,7 +206,7 @@ func TestConsumerIsClosedAfterItsDeliveriesFromFiles(t *testing.T) {
 
 func TestReadsForAnotherNodeAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
+		s := newColdBacklog(t)
 		others := usedUp(&s.a.o.Budget.LargeReads)
 		var workers []*testClient
 		for i := range byte(5) {
@@ -231,7 +227,7 @@ func TestReadsForAnotherNodeAreBounded(t *testing.T) {
 
 func TestLostLinkEndsItsReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
+		s := newColdBacklog(t)
 		s.startConsumer(s.worker, 100, false)
 		go s.a.PeerDown("b")
 		synctest.Wait()
@@ -244,38 +240,12 @@ func TestLostLinkEndsItsReads(t *testing.T) {
 
 func TestFollowerReadsItsFilesWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
+		s := newColdBacklog(t)
 		s.replica.applied.Store(math.MaxUint64)
 		s.startConsumer(s.worker, 100, false)
 		s.b.PeerDown("a")
 		s.disk.fails.Store(true) // that record is looked up again
 		s.resume()
 		s.wantBacklog(t)
-	})
-}
-
-func TestFirstReleaseGetsAllResultsInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newColdBacklog(t, command.VersionLarge)
-		synctest.Wait()
-		s.g.mu.Lock()
-		ref, err := s.g.state.Bodies().Get(s.entries[0], 0)
-		s.g.also = []fsm.Effect{{Kind: fsm.EffectAnswer, Node: "b", Session: sessionID(10), Body: ref}}
-		s.g.mu.Unlock()
-		require.NoError(t, err)
-		for i := range byte(2) {
-			submit := transport.PeerSubmit{First: 900 + uint64(i), Count: 1, Commands: command.Append(nil, &command.Open{Session: sessionID(10 + i)})}
-			s.a.PeerFrame("b", transport.Frame{Op: transport.OpPeerSubmit, Payload: submit.AppendTo(nil)})
-			time.Sleep(100 * time.Millisecond)
-		}
-		s.resume()
-		synctest.Wait()
-		var numbers []uint64
-		for _, e := range recorded[transport.PeerEvents](s.pa, transport.OpPeerEvents) {
-			for _, r := range e.Results {
-				numbers = append(numbers, r.Number)
-			}
-		}
-		require.Equal(t, []uint64{900, 901}, numbers)
 	})
 }

@@ -139,8 +139,7 @@ func publishMany(c *testClient, bodies []string, ops int) {
 		p.OpHeader = c.header()
 		p.AnsweredThrough = max(p.Number, uint64(size)+1) - uint64(size) - 1
 		c.stream++
-		buf, start := transport.BeginFrame(make([]byte, 0, len(p.Records)+128))
-		if err := c.c.SendBuilt(context.Background(), transport.EndFrame(p.AppendTo(buf), start, transport.OpPublish, 0, c.stream)); err != nil {
+		if err := c.c.SendBuilt(context.Background(), transport.OpPublish, c.stream, p.AppendTo(transport.BeginFrame(len(p.Records)+128))); err != nil {
 			c.t.Error(err)
 			return
 		}

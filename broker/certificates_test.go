@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -22,8 +21,6 @@ func TestCertificateOfARemovedUserDoesNotLogInAsTheNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, access.User{Name: "u"})
 		certificate := Credentials{Role: certs.Role{Kind: certs.KindUser, Name: "u"}}
-		require.Equal(t, api.CodeUnsupported, s.root.outcome(transport.OpControl, setCertificates("u", false)), "an old node could not decode it")
-		s.g.raise(command.VersionCertificates)
 		before, err := s.b.Authenticate(certificate, ProtocolTCP, "")
 		require.NoError(t, err)
 

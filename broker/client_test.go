@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -133,9 +134,14 @@ func (c *testClient) reattach() transport.Reattach {
 	return r
 }
 
+// newHello returns the Hello of a client that knows all settings, but neither routes nor reads large frames.
+func newHello() transport.Hello {
+	return transport.Hello{VersionMin: 1, VersionMax: 1, Client: "test", MachineVersion: uint16(command.VersionCurrent)}
+}
+
 func (c *testClient) hello() transport.HelloOK {
 	c.t.Helper()
-	c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, Client: "test"})
+	c.send(transport.OpHello, newHello())
 	var ok transport.HelloOK
 	if err := ok.Decode(c.nextOp(transport.OpHelloOK).Payload); err != nil {
 		c.t.Fatal(err)

@@ -180,8 +180,7 @@ func (c *comparer) withMain(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, rulesWait)
 		defer cancel()
 		if err := askNode(ctx, c.o.Peers, leader, requestRevision, &ours, &theirs); err != nil {
-			// A leader that does not know the request runs a build without users, which counts as a confirmation.
-			theirs = revisions{Leads: errors.Is(err, api.CodeUnsupported)}
+			theirs = revisions{}
 		}
 	}
 	if !theirs.Leads {

@@ -201,11 +201,11 @@ func TestSilentNodesAreNamed(t *testing.T) {
 	near, far := named(t, p.a, 1, "near"), named(t, p.b, 2, "far")
 	near.create("q")
 	far.consume("q", 1)
-	p.pa.refuse(transport.Errorf(api.CodeUnsupported, "request"))
+	p.pa.refuse(context.DeadlineExceeded)
 	list := near.consumers("q")
 	if len(list.Consumers) != 1 || list.Consumers[0].Node != "b" || list.Consumers[0].Name != "" ||
-		len(list.Faults) != 1 || list.Faults[0].Node != "b" || list.Faults[0].Code != api.CodeUnsupported ||
-		list.Faults[0].Text != "node b runs an older build, which cannot list its connections" {
+		len(list.Faults) != 1 || list.Faults[0].Node != "b" || list.Faults[0].Code != transport.AsError(context.DeadlineExceeded).Code ||
+		list.Faults[0].Text != "node b did not answer in time" {
 		t.Errorf("%+v", list)
 	}
 	p.pa.refuse(transport.Errorf(api.CodeNoLeader, "no link to b"))

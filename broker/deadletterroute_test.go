@@ -232,7 +232,6 @@ func TestLettersAreRoutedWithTheRightsOfTheOwner(t *testing.T) {
 	for _, route := range []api.DeadLetterRoute{{Set: true, HasKey: true, Key: "failed"}, {Set: true, Exchange: "amq.fanout"}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSecured(t, userWith("manage:q", "consume:q", "look:q", "publish:amq.fanout"))
-			s.g.raise(command.VersionTakes)
 			s.root.create("q")
 			s.root.create("failed")
 			s.root.ok(transport.OpBind, transport.Bind{OpHeader: s.root.header(), Binding: api.Binding{Source: "amq.fanout", Destination: "failed"}})
@@ -261,7 +260,6 @@ func TestLettersAreRoutedWithTheRightsOfTheOwner(t *testing.T) {
 func TestClientCannotSettleAsTheForwarder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
-		p.g.raise(command.VersionTakes)
 		c, items := attached(t, p.b, 1), []api.SettleItem{{Incarnation: 2, Place: 1, Token: 1, Action: api.ActionForward}}
 		require.Contains(t, c.wantCode(c.send(transport.OpSettle, transport.Settle{OpHeader: c.header(), Items: items}), api.CodeInvalid).Detail, "unknown action")
 		require.Contains(t, c.wantCode(c.send(transport.OpCommit, transport.Commit{OpHeader: c.header(), Settles: items}), api.CodeInvalid).Detail, "unknown action")

@@ -24,7 +24,7 @@
 //     take fetches messages once, without a lasting consumer. A watch waits until there are some to take.
 //   - A session is a client's state in a shard, such as its consumers and leases. A handle is a session
 //     that is attached through a connection (attach.go).
-//   - A record is an encoded message. A message above 1 MiB is large, and older clients cannot read it.
+//   - A record is an encoded message. A message above 1 MiB is large, and not every client can read it.
 //   - A View reads the state of a replica. No entry is applied meanwhile, so it must be short.
 //   - A protocol server (AMQP, HTTP, SQS and others) runs in the same process, and is a client of the
 //     broker through a pipe.
@@ -33,12 +33,16 @@
 // The way of an operation:
 //
 //   - conn (conn.go, hello.go) reads the frames of one client. connSet has all connections.
-//     memory.go has what a connection takes from the node's budget.
-//   - intake decodes a frame into a command, checks the right and the rates, and submits it. The
-//     decoders are in files named after their operations, such as publish.go and settle.go.
+//     memory.go has what a connection takes from the node's budget. connset.go admits connections, and
+//     terms.go and reconnect.go tell a client how it may publish and when to return.
+//   - intake (intake.go) decodes a frame into a command, checks the right and the rates, and submits it. The
+//     decoders are in publish.go, routing.go, request.go, commit.go, settle.go, consume.go, manage.go,
+//     queueoptions.go, exchanges.go, schedules.go and amend.go. records.go and envelope.go check messages,
+//     policies.go checks policies, queueroom.go limits the number of queues, and pairs.go lets two commands
+//     share a sync.
 //   - Package internal/dispatch takes the command to the leader of its group, and returns results
 //     and deliveries. A shard (shard.go) has the dispatcher of a group, on every node. A replica
-//     adds the parts that need the state on this node.
+//     (replica.go) adds the parts that need the state on this node.
 //   - sender (sender.go, events.go) turns those into frames.
 //
 // Beside it:
@@ -47,6 +51,11 @@
 //     needs. read.go, browse.go, trace.go and sessions.go read a replica's state, and package internal/trace has
 //     the history of messages. routes.go tells clients of the layout. control.go performs controls, and
 //     peerrequests.go lists what other nodes may ask.
+//   - uses.go, workload.go, leasestarts.go and leasedsince.go show who uses a queue, and how fast. limituse.go
+//     shows the use of limits, identity.go a client's own user, and exchangekeys.go the keys of an SNS topic.
+//   - held*.go, pacedqueues.go, requeueloop.go and drops.go tell the operator of queues in trouble.
+//   - metrics.go, queuemetrics.go and messagetimes.go have the metrics, options.go the options, and aliases.go the
+//     exported names of internal types.
 //   - watch.go checks a watch, and package internal/watch lets it wait at the leader.
 //   - Package internal/deadletter moves dead letters to the targets of their queues.
 //   - Package internal/scheduler publishes the messages of due schedules.
@@ -55,7 +64,9 @@
 //   - For users: login.go finds the user of a connection, rights.go checks rights, visible.go
 //     filters replies, accessCache (accesscache.go) has the rules, comparer (compare.go) keeps them current,
 //     revoker closes connections, users.go changes the users, and limits.go limits them. audit.go
-//     describes what they did, and package internal/audit writes it.
+//     describes what they did, and package internal/audit writes it. passwords.go, jwt.go, identitylogin.go and
+//     awskeys.go have the other kinds of login, and revoke.go the revoker.
+//   - version.go checks the machine version, and rewrite.go keeps a client from erasing settings that it does not know.
 //
 // A connection has three goroutines. The reader is the caller of Serve, and owns the intake. The
 // sender builds Events frames. The writer belongs to package transport. Each query, control or watch

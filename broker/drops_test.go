@@ -238,61 +238,55 @@ func TestMissedMessagesAreLoggedOnce(t *testing.T) {
 	})
 }
 
-// A letter is found under the ID that its publisher got, also during an upgrade.
+// A letter is found under the ID that its publisher got.
 func TestDropsAreTracedCountedAndLogged(t *testing.T) {
-	for _, version := range []command.Version{command.VersionTakes, command.VersionDrops} {
-		synctest.Test(t, func(t *testing.T) {
-			var log warnings
-			tr := NewTrace(100)
-			s := &takeStage{stage: newStage(t, version, func(o *Options) {
-				o.Logger, o.Trace = slog.New(slog.NewTextHandler(&log, nil)), func(uint32) *Trace { return tr }
-			})}
-			s.g.state.SetTrace(tr.Add)
-			s.near, s.far = s.dial(s.a), s.dial(s.b)
-			metrics := prometheus.NewRegistry()
-			metrics.MustRegister(s.a.Collector())
-			for reason, options := range map[api.DropReason]client.QueueOptions{
-				api.DropNoRoute: routeTo("missing"), api.DropCircle: routeTo("circle"), api.DropExpired: {DropDeadLetters: true},
-			} {
-				name := reason.String()
-				total := fmt.Sprint("ferry_broker_drops_total ", reason.Asked(), " ", name)
-				wantMetrics(t, gathered(t, metrics), map[string]float64{total: 0})
-				s.declare(name, client.QueueSettings{TTL: time.Second, ExpiredDead: true}, options)
-				r, err := s.far.Publish(t.Context(), name, client.Message{})
-				require.NoError(t, err)
-				time.Sleep(2 * dropsEvery)
+	synctest.Test(t, func(t *testing.T) {
+		var log warnings
+		tr := NewTrace(100)
+		s := &takeStage{stage: newStage(t, command.VersionServed, func(o *Options) {
+			o.Logger, o.Trace = slog.New(slog.NewTextHandler(&log, nil)), func(uint32) *Trace { return tr }
+		})}
+		s.g.state.SetTrace(tr.Add)
+		s.near, s.far = s.dial(s.a), s.dial(s.b)
+		metrics := prometheus.NewRegistry()
+		metrics.MustRegister(s.a.Collector())
+		for reason, options := range map[api.DropReason]client.QueueOptions{
+			api.DropNoRoute: routeTo("missing"), api.DropCircle: routeTo("circle"), api.DropExpired: {DropDeadLetters: true},
+		} {
+			name := reason.String()
+			total := fmt.Sprint("ferry_broker_drops_total ", reason.Asked(), " ", name)
+			wantMetrics(t, gathered(t, metrics), map[string]float64{total: 0})
+			s.declare(name, client.QueueSettings{TTL: time.Second, ExpiredDead: true}, options)
+			r, err := s.far.Publish(t.Context(), name, client.Message{})
+			require.NoError(t, err)
+			time.Sleep(2 * dropsEvery)
 
-				trace, err := s.far.Trace(t.Context(), r.ID)
-				require.NoError(t, err)
-				last := trace.Events[len(trace.Events)-1]
-				require.Equal(t, api.TraceDropped, last.Kind)
-				require.Contains(t, last.Detail, name)
-				var want []string
-				if !reason.Asked() {
-					want = []string{`"confirmed messages were dropped" group=0 reason=` + name + " messages=1 last_in=" + name}
-				}
-				require.Equal(t, want, log.take())
-				wantMetrics(t, gathered(t, metrics), map[string]float64{total: 1})
-
-				began := time.Now()
-				drops, err := s.far.Drops(t.Context(), name)
-				require.Less(t, time.Since(began), time.Second)
-				if !version.CountsDrops() {
-					require.ErrorIs(t, err, client.ErrUnsupported)
-					continue
-				}
-				require.Equal(t, []client.DropInfo{{Name: name, Reason: reason, Messages: 1, Last: last.At}}, drops)
-				wantMetrics(t, gathered(t, s.a.metrics.queues), map[string]float64{"ferry_queue_drops_total " + name + " " + name: 1})
+			trace, err := s.far.TimelineOf(t.Context(), r.ID)
+			require.NoError(t, err)
+			last := trace.Events[len(trace.Events)-1]
+			require.Equal(t, api.TraceDropped, last.Kind)
+			require.Contains(t, last.Detail, name)
+			var want []string
+			if !reason.Asked() {
+				want = []string{`"confirmed messages were dropped" group=0 reason=` + name + " messages=1 last_in=" + name}
 			}
-		})
-	}
+			require.Equal(t, want, log.take())
+			wantMetrics(t, gathered(t, metrics), map[string]float64{total: 1})
+
+			began := time.Now()
+			drops, err := s.far.Drops(t.Context(), name)
+			require.Less(t, time.Since(began), time.Second)
+			require.NoError(t, err)
+			require.Equal(t, []client.DropInfo{{Name: name, Reason: reason, Messages: 1, Last: last.At}}, drops)
+			wantMetrics(t, gathered(t, s.a.metrics.queues), map[string]float64{"ferry_queue_drops_total " + name + " " + name: 1})
+		}
+	})
 }
 
 func TestUsersSeeTheDropsOfTheirQueuesInAllShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharded(t, userWith("look:web.>"))
 		for group, queue := range []string{"a", "billing.a", "web.a"} {
-			s.groups[uint32(group)].raise(command.VersionDrops)
 			c := s.session("c", "root", uint32(group), 1)
 			c.create(queue)
 			c.wantCode(c.publish(queue, "1"), api.CodeOK)

@@ -88,25 +88,6 @@ func TestConvertedMessagesFitIntoFrames(t *testing.T) {
 	})
 }
 
-func TestEnvelopeReachesTheLogOnlyInVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPair(t)
-		c := attached(t, p.b, 1)
-		c.create("q")
-		publish := func(code api.Code) transport.Result {
-			records := appendRecord(nil, &record.Message{Envelope: &record.Envelope{}})
-			return c.wantCode(c.send(transport.OpPublish, transport.Publish{OpHeader: c.header(), Queue: "q", Count: 1, Records: records}), code)
-		}
-		synctest.Wait()
-		before, _ := p.g.counted()
-		require.Contains(t, publish(api.CodeInvalid).Detail, "record: head: unknown version at offset 4: 2")
-		after, _ := p.g.counted()
-		require.Equal(t, before, after, "entries")
-		p.g.raise(command.VersionTakes)
-		publish(api.CodeOK)
-	})
-}
-
 func TestEditMoveAndRedriveKeepTheEnvelope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTakeStage(t, client.QueueSettings{}), t.Context()

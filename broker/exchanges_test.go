@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -21,11 +20,7 @@ func exchangeRightsRows() []rightsRow {
 		return rightsRow{op, needs, func(s *rightsScene) payload {
 			s.root.ok(transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: s.root.header(), Name: "t"})
 			s.root.ok(transport.OpBind, transport.Bind{OpHeader: s.root.header(), Binding: bound})
-			m := body(s.h())
-			if q, _ := m.(transport.Query); op == transport.OpExchangeRelabel || q.Kind == transport.QueryKeys {
-				s.g.raise(command.VersionSNS)
-			}
-			return m
+			return body(s.h())
 		}}
 	}
 	query := func(needs, kind, name string) rightsRow {
@@ -69,9 +64,6 @@ func TestExchangesThatNoShardAcceptsDoNotReachTheLog(t *testing.T) {
 			require.Equal(t, want, c.outcome(op, m))
 			require.Equal(t, before, s.hash())
 		}
-		refused(api.CodeUnsupported, transport.OpExchangeCreate, transport.ExchangeCreate{OpHeader: c.header(), Name: "x"})
-		refused(api.CodeUnsupported, transport.OpQuery, transport.Query{Kind: transport.QueryExchanges})
-		s.g.raise(command.VersionTakes)
 		refused(api.CodeInvalid, transport.OpExchangeDelete, transport.ExchangeDelete{OpHeader: c.header(), Name: strings.Repeat("x", 197)})
 		refused(api.CodeInvalid, transport.OpBind, transport.Bind{OpHeader: c.header(), Binding: api.Binding{Key: strings.Repeat("k", 256)}})
 		refused(api.CodeTooLarge, transport.OpUnbind, transport.Unbind{OpHeader: c.header(), Binding: api.Binding{Arguments: make([]byte, 4097)}})
@@ -79,10 +71,18 @@ func TestExchangesThatNoShardAcceptsDoNotReachTheLog(t *testing.T) {
 	})
 }
 
+func TestAnAlternateWithoutASessionIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t)
+		c := s.greet(s.b, "root")
+		m := transport.ExchangeCreate{OpHeader: c.header(), Name: "amq.topic", Exchange: api.Exchange{Type: api.ExchangeTopic, Alternate: "amq.topic"}}
+		require.Equal(t, api.CodeInvalid, c.outcome(transport.OpExchangeCreate, m))
+	})
+}
+
 func TestAUserSeesOnlyBindingsWithARightOnBothEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("publish:x", "consume:mine"))
-		s.g.raise(command.VersionTakes)
 		root := s.root
 		root.create("mine")
 		root.create("secret")
@@ -124,8 +124,6 @@ func TestALaggingNodeAnswersNoDeclarationWithARevokedRight(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, replica := newSecured(t, userWith("admin")), newFakeGroup(t)
 			s.applyUsers(replica)
-			s.g.raise(command.VersionBound)
-			replica.raise(command.VersionBound)
 			node, link := s.follower(replica)
 			link()
 			c := s.attach(node, "u", 2)
@@ -144,7 +142,6 @@ func TestALaggingNodeAnswersNoDeclarationWithARevokedRight(t *testing.T) {
 func TestTheQueueBesideItsLabelsHidesOtherNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("consume:mine"))
-		s.g.raise(command.VersionTakes)
 		s.root.create("mine")
 		s.root.create("secret")
 		change := api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "secret"}}

@@ -5,34 +5,46 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // This file has the part of an explanation (explain.go) that says why dead letters do not reach their target.
 
-// routeReasons returns why the dead letters of a queue stay in its dead-letter queue. name is that of either queue.
+// routeCauses returns why the dead letters of a queue stay in its dead-letter queue. name is that of either queue.
 //
 // The leader's forwarder moves dead letters on, either straight to a target queue or through an exchange
 // ("routed"). It remembers the obstacles of its last attempt that the state does not show. They may be
-// outdated, so routeReasons compares them with the state.
-func routeReasons(s fsm.View, sh *shard, name string) (reasons []transport.ExplainReason) {
+// outdated, so routeCauses compares them with the state.
+func routeCauses(s fsm.View, sh *shard, name string) (causes []fsm.ExplainedCause) {
 	id, _ := s.QueueID(strings.TrimSuffix(name, api.DeadLetterSuffix))
 	for _, o := range sh.forwarder.Obstacles(id) {
 		// f is what the state says about the letters now. Only its summary is needed, so one letter is enough.
 		f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
 		y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Key: o.Key, Shard: o.Shard, Note: f.Owner, Routed: o.Letters == 0}
 		// The obstacles no longer count if the letters are gone, or if the queue has switched between a target queue
-		// and an exchange. Nor do they count if the state shows an obstacle, which reasonsOf reports.
+		// and an exchange. Nor do they count if the state shows an obstacle, which fsm.View.Explain reports.
 		if f.Letters == 0 || f.Route.Set != y.Routed || f.Obstacle != "" {
 			return nil
+		}
+		if e, _ := s.Exchanges().Get(o.Name); y.Routed && s.Version() >= command.VersionMarks {
+			y.ToSNS = isSNSTopic(&e.Exchange)
 		}
 		if !y.Routed {
 			y.Count = min(y.Count, o.Letters) // only the letters whose deduplication IDs are taken
 		}
-		reasons = append(reasons, transport.ExplainReason{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(&y)})
+		causes = append(causes, y)
 	}
-	return reasons
+	return causes
+}
+
+// targetText puts an obstacle of dead letters into words.
+func targetText(y *fsm.ExplainedCause) string {
+	target := y.Name
+	if y.Kind == api.ExplainTargetMissing && y.Routed && y.Key != hiddenName {
+		target += " with the key " + strconv.Quote(y.Key)
+	}
+	return api.Count(y.Count, "dead letter") + " cannot be moved to the target " + target + ": " + targetFault(y)
 }
 
 // targetFault returns why dead letters cannot be moved to their target, and the way out.
@@ -57,34 +69,6 @@ func targetFault(y *fsm.ExplainedCause) string {
 	return "its limit in bytes is below the size of each. Raise the limit, or redrive them to another queue" // ExplainTargetTooSmall
 }
 
-// withKey comes before the quoted key of a letter that has no route.
-const withKey = " with the key "
-
-// letterKey returns the words that name the routing key of a dead letter without a route, or "".
-func letterKey(y *fsm.ExplainedCause) string {
-	if y.Kind != api.ExplainTargetMissing || !y.Routed {
-		return ""
-	}
-	return withKey + strconv.Quote(y.Key)
-}
-
-// hideLetterKey removes the words of letterKey from a reason, unless the user has a right on the exchange. A
-// key for the default exchange names a queue, and needs a right on that queue.
-func hideLetterKey(r rights, y *transport.ExplainReason) {
-	before, rest, _ := strings.Cut(y.Text, withKey)
-	quoted, err := strconv.QuotedPrefix(rest)
-	if y.Kind != api.ExplainTargetMissing || err != nil { // the text has no key
-		return
-	}
-	name := y.Name
-	if name == fsm.DefaultExchangeName {
-		name, _ = strconv.Unquote(quoted) // QuotedPrefix has checked it
-	}
-	if r.shown(name) == hiddenName { // the user has no right on the name
-		y.Text = before + rest[len(quoted):]
-	}
-}
-
 // routeFault is like targetFault, for letters that go through an exchange.
 func routeFault(y *fsm.ExplainedCause) string {
 	switch y.Kind {
@@ -96,7 +80,10 @@ func routeFault(y *fsm.ExplainedCause) string {
 		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
 			"Give the right back, or set the exchange again as a user who has it"
 	}
-	if y.Shard != "" { // from here on the kind is ExplainTargetMissing
+	if y.ToSNS { // from here on the kind is ExplainTargetMissing
+		return "it is a topic of SNS, which takes messages only through SNS. Change the dead-letter exchange, or move the letter"
+	}
+	if y.Shard != "" {
 		return "it leads to the shard " + y.Shard + ", and a letter cannot leave its own. Change the dead-letter exchange or its key, or move the letter"
 	}
 	return "a letter has no route: its queue or binding is missing or stopped, or too many bindings match. " +

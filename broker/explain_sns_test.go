@@ -2,13 +2,13 @@ package broker
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/snstopic"
-	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -48,11 +48,20 @@ func TestExplainNamesTheFullSubscriberOfAnSNSTopic(t *testing.T) {
 		require.Contains(t, text, "subscription secret, which is full")
 		require.NotContains(t, s.reasons("large"), api.ExplainTopicRefuses)
 
-		user := userWith("look:sibling")
-		rules, err := access.Compile(1, access.Document{Users: []access.User{user}}.Encode())
-		require.NoError(t, err)
-		x := transport.ExplainReply{Reasons: []transport.ExplainReason{{Kind: api.ExplainTopicRefuses, Name: "secret", Text: text}}}
-		newRights(rules, user.Name).hideReasons(&x)
-		require.NotRegexp(t, "secret|events", x.Reasons[0].Text+x.Reasons[0].Name)
+		hidden := s.reasonsFor("nobody", "sibling")
+		require.Contains(t, hidden, "subscription (hidden), which is full")
+		require.NotRegexp(t, "secret|events", hidden)
+	})
+}
+
+func TestDeadLettersWaitBeforeAnSNSTopic(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		s.subscribe("subscriber", client.QueueSettings{})
+		s.declare("q", shortLived, routeThrough("events"))
+		s.put("q", snstopic.Key("events", "subscriber"))
+		time.Sleep(5 * time.Second)
+		require.Len(t, s.contents("q.dlq"), 1)
+		require.Empty(t, s.contents("subscriber"))
+		require.Contains(t, s.reasons("q")[api.ExplainTargetMissing], "it is a topic of SNS")
 	})
 }

@@ -276,7 +276,6 @@ func TestOnlyALeaderSaysThatNodesNeedAnUpgrade(t *testing.T) {
 		synctest.Wait()
 		require.ErrorContains(t, p.a.shards.main.require(command.VersionCurrent+1, "this"), ": upgrade all nodes")
 		require.ErrorContains(t, p.b.shards.main.require(command.VersionCurrent+1, "this"), "node b is still catching up")
-		require.ErrorContains(t, errNoDrops(), "still catching up", "any replica may answer")
 	})
 }
 

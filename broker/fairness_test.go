@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -60,60 +58,6 @@ func TestNeighboursOfBulkProducers(t *testing.T) {
 				t.Errorf("%d bulk publishes went before the small one, %d were under way", before, underWay)
 			}
 		})
-	}
-}
-
-// TestAnswersToAnOlderNode: a node of an older build gets answers in the order of its
-// commands. If one were missing, the node would treat the command as lost.
-func TestAnswersToAnOlderNode(t *testing.T) {
-	p := newPair(t, func(o *Options) { o.EntryBytes = 64 << 10 })
-	near := attached(t, p.a, 1)
-	near.create("q")
-	for n := byte(2); n <= 3; n++ {
-		attached(t, p.b, n)
-	}
-	p.pa.mu.Lock()
-	p.pa.keep, p.pa.sent = true, nil
-	p.pa.mu.Unlock()
-	p.g.hold()
-	const first, each = 1 << generationShift, 5
-	number := uint64(first)
-	for i := range uint64(each) {
-		for session, size := range map[byte]int{2: 60 << 10, 3: 10} {
-			m := publishOf(transport.OpHeader{}, "q", strings.Repeat("x", size))
-			command := command.Append(nil, &command.Publish{
-				OpHeader: command.OpHeader{Session: api.SessionID{session}, Epoch: 1, Number: i + 1},
-				Queue:    "q", Count: m.Count, Records: m.Records,
-			})
-			submit := transport.PeerSubmit{First: number, Count: 1, Commands: command}
-			number++
-			p.a.PeerFrame("b", transport.Frame{Op: transport.OpPeerSubmit, Payload: submit.AppendTo(nil)})
-		}
-	}
-	p.g.release(nil)
-	var numbers []uint64
-	waitFor(t, "all answers", func() bool {
-		p.pa.mu.Lock()
-		defer p.pa.mu.Unlock()
-		numbers = numbers[:0]
-		for _, f := range p.pa.sent {
-			var e transport.PeerEvents
-			if err := e.Decode(f.Payload); err != nil {
-				t.Fatal(err)
-			}
-			for _, r := range e.Results {
-				if r.Result.Code != api.CodeOK {
-					t.Fatalf("command %d: %+v", r.Number-first, r.Result)
-				}
-				numbers = append(numbers, r.Number-first)
-			}
-		}
-		return len(numbers) == 2*each
-	})
-	for i, n := range numbers {
-		if n != uint64(i) {
-			t.Fatalf("answers in the order %v", numbers)
-		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -23,6 +24,7 @@ type fakePeers struct {
 	sent  []transport.Frame // of all links, while recording
 	keep  bool
 	fault error // for all requests; nil: none
+	old   bool  // see announceNoRepeats
 }
 
 type fakeLink struct {
@@ -40,6 +42,10 @@ func (p *fakePeers) Send(ctx context.Context, node string, f transport.Frame) er
 	f.Payload = bytes.Clone(f.Payload) // like a link
 	p.mu.Lock()
 	l := p.links[node]
+	if s := new(transport.PeerSubmit); p.old && f.Op == transport.OpPeerSubmit && s.Decode(f.Payload) == nil {
+		s.Repeats = false
+		f.Payload = s.AppendTo(nil)
+	}
 	if p.keep {
 		p.sent = append(p.sent, f)
 	}
@@ -70,6 +76,13 @@ func (p *fakePeers) Request(ctx context.Context, node, kind string, body []byte)
 	ctx, replied := context.WithCancel(ctx)
 	defer replied()
 	return l.to.HandlePeerRequest(ctx, kind, body)
+}
+
+// announceNoRepeats makes the node forward commands like the last release.
+func (p *fakePeers) announceNoRepeats() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.old = true
 }
 
 // refuse makes all requests fail.
@@ -137,6 +150,13 @@ type fakeAdmin struct {
 
 	mu       sync.Mutex
 	controls []transport.Control
+}
+
+// leaderReports makes the status of the cluster show a machine version for group 0.
+func leaderReports(v command.Version) func(*Options) {
+	return func(o *Options) {
+		o.Admin = &fakeAdmin{info: transport.ClusterInfo{Groups: []transport.GroupStatus{{MachineVersion: uint16(v)}}}}
+	}
 }
 
 func (a *fakeAdmin) Status(_ context.Context, stale bool) (transport.ClusterInfo, error) {

@@ -30,20 +30,18 @@ func (s *stage) gateway(b *Broker) *client.Conn {
 	return conn
 }
 
-func TestFirstPublishSharesTheEntryOfItsSessionOnceAllNodesAreUpgraded(t *testing.T) {
-	for version, want := range map[command.Version]int{7: 2, command.VersionCurrent: 1} {
-		lettersTest(t, version, func(t *testing.T, s *takeStage) {
-			s.declare("q", client.QueueSettings{}, client.QueueOptions{})
-			for _, b := range []*Broker{s.a, s.b} {
-				time.Sleep(time.Second)
-				before, _ := s.g.counted()
-				_, err := s.gateway(b).Publish(t.Context(), "q", client.Message{})
-				require.NoError(t, err)
-				after, _ := s.g.counted()
-				require.Equal(t, want, after-before, "entries in version %d", version)
-			}
-		})
-	}
+func TestFirstPublishSharesTheEntryOfItsSession(t *testing.T) {
+	lettersTest(t, command.VersionServed, func(t *testing.T, s *takeStage) {
+		s.declare("q", client.QueueSettings{}, client.QueueOptions{})
+		for _, b := range []*Broker{s.a, s.b} {
+			time.Sleep(time.Second)
+			before, _ := s.g.counted()
+			_, err := s.gateway(b).Publish(t.Context(), "q", client.Message{})
+			require.NoError(t, err)
+			after, _ := s.g.counted()
+			require.Equal(t, 1, after-before, "entries")
+		}
+	})
 }
 
 func TestFirstPublishWaitsForAHeldQueue(t *testing.T) {

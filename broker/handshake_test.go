@@ -78,7 +78,7 @@ func TestHandshake(t *testing.T) {
 			t.Fatal(err)
 		}
 		if ok.Version != 1 || ok.Node != "a" || ok.HeartbeatMs != 700 || ok.FrameMax != transport.FrameMax ||
-			len(ok.Groups) != 1 || ok.Groups[0].Leader != "a" || len(ok.Nodes) != 2 || ok.MachineVersion != 1 {
+			len(ok.Groups) != 1 || ok.Groups[0].Leader != "a" || len(ok.Nodes) != 2 || ok.MachineVersion != api.VersionServed {
 			t.Fatalf("%+v", ok)
 		}
 		s := c.send(transport.OpPing, nil)
@@ -217,7 +217,7 @@ func TestBadRequests(t *testing.T) {
 		{"await of an unknown handle", transport.OpAwait, transport.Await{Handle: 5}, api.CodeInvalid},
 		{"empty amend", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Action: api.AmendDelete}, api.CodeInvalid},
 		{"amend without action", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Items: make([]api.AmendItem, 1)}, api.CodeInvalid},
-		{"edit in machine version 1", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Action: api.AmendEdit, Items: make([]api.AmendItem, 1)}, api.CodeUnsupported},
+		{"edit without a record", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Action: api.AmendEdit, Items: make([]api.AmendItem, 1)}, api.CodeInvalid},
 		{"long group", transport.OpGroupResume, transport.GroupResume{OpHeader: good.OpHeader, Queue: "q", GroupKey: string(make([]byte, 300))}, api.CodeInvalid},
 		{"group that is no text", transport.OpGroupResume, transport.GroupResume{OpHeader: good.OpHeader, Queue: "q", GroupKey: "caf\xe9"}, api.CodeInvalid},
 		{"long filter", transport.OpSubscribe, transport.Subscribe{OpHeader: good.OpHeader, Topic: "t", Queue: "s", Filter: string(make([]byte, 300))}, api.CodeInvalid},

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -42,16 +43,37 @@ func noteIDs(all *limit.Uses, sh *shard, queue string, ids int64, memory budget.
 	}
 }
 
+var waitForTopicIDs = api.Remedy{Text: "Its IDs expire after five minutes. Publish more slowly, or raise --memory-limit on all nodes."}
+
+// noteTopicIDs is like noteIDs, for the FIFO topic of SNS with the most IDs.
+func noteTopicIDs(all *limit.Uses, s fsm.View, sh *shard, memory budget.Room) {
+	const advice = "it is a FIFO topic of SNS whose deduplication IDs take that memory, so raise --memory-limit"
+	t := s.LargestFIFOTopic()
+	if ids := int64(t.IDs) * fsm.IDBytes; ids > 0 && limit.Note(all, limit.BacklogMemory, ids, sh.dispatcher.IDsHeldAt(ids, memory), t.Name) {
+		all[limit.BacklogMemory].Remedy, all[limit.BacklogMemory].LoggedRemedy = advice, advice
+	}
+}
+
+// heldTopic describes a FIFO topic of SNS that is held for its IDs.
+func heldTopic(h dispatch.HeldQueue) api.HeldQueue {
+	detail := "Its " + api.Count(h.Backlog.IDs/fsm.IDBytes, "deduplication ID") + " are too many for the memory that is left."
+	return api.HeldQueue{Name: h.Name, Topic: true, SNS: true, Cause: h.Cause, Remedies: []api.Remedy{waitForTopicIDs}, Detail: detail, PublicDetail: detail}
+}
+
 // withIDOwner puts the largest owner of IDs before the held queues, if IDs have raised the memory alarm. No hold
-// prevents that if they belong to topics, or to many queues.
+// prevents that if they belong to native topics, or to many queues.
 func withIDOwner(held []api.HeldQueue, sh *shard) []api.HeldQueue {
 	owner, memory := sh.dispatcher.IDsBehindAlarm()
 	if memory == 0 {
 		return held
 	}
-	h := api.HeldQueue{Name: owner.Name, Topic: owner.Topic, Cause: api.CauseMemory, Remedies: []api.Remedy{waitForIDs},
+	h := api.HeldQueue{Name: owner.Name, Topic: owner.Topic, SNS: owner.SNS, Cause: api.CauseMemory, Remedies: []api.Remedy{waitForIDs},
 		Detail: fmt.Sprintf("It has %s, the most in its shard. All IDs there take about %s of memory.",
 			api.Count(owner.IDs, "deduplication ID"), bytesize.Bytes(memory).Rounded())}
+	h.PublicDetail = h.Detail
+	if owner.SNS {
+		h.Remedies = []api.Remedy{waitForTopicIDs}
+	}
 	if !owner.Topic {
 		var r heldReport
 		var exists bool
@@ -64,6 +86,6 @@ func withIDOwner(held []api.HeldQueue, sh *shard) []api.HeldQueue {
 		}
 		h.AMQPName, h.Remedies = r.queue.AMQPName, r.idRemedies()
 	}
-	held = slices.DeleteFunc(held, func(x api.HeldQueue) bool { return x.Name == h.Name })
+	held = slices.DeleteFunc(held, func(x api.HeldQueue) bool { return x.Name == h.Name && x.Topic == h.Topic })
 	return slices.Insert(held[:min(len(held), heldListed-1)], 0, h)
 }

@@ -12,9 +12,11 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/limit"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 var remembering = client.QueueSettings{Dedup: 30 * time.Second, DedupCapacity: 1000}
@@ -86,6 +88,51 @@ func TestAQueueIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
 			require.Empty(t, s.a.HeldQueues(0))
 		})
 	}
+}
+
+func TestAFIFOTopicOfSNSIsHeldShortlyBeforeItsIDsRaiseTheAlarm(t *testing.T) {
+	const alarm = 120_000
+	idsTest(t, 1, func(t *testing.T, s *takeStage, heap func(int64)) {
+		_, err := s.near.CreateExchange(t.Context(), "events.fifo", client.Exchange{Labels: map[string]string{snstopic.Label: "true"}})
+		require.NoError(t, err)
+		require.NoError(t, s.near.Bind(t.Context(), client.Binding{Source: "events.fifo", Destination: "payments", Key: "k"}))
+		send := func(id any, mark routed.Mark) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			r, tx := client.Route{Exchange: "events.fifo", Keys: []string{"k"}, Message: client.Message{DedupID: fmt.Sprint(id)}}, s.far.NewTx()
+			client.Internal{}.MarkRoute(&r, mark)
+			tx.Route(r)
+			_, err := tx.Commit(ctx)
+			return err
+		}
+		for i := range 200 {
+			require.NoError(t, send(i, routed.Filtered))
+		}
+		heap(alarm - 138*fsm.IDBytes)
+		var uses limit.Uses
+		s.a.NoteLimits(t.Context(), &uses)
+		require.Greater(t, uses[limit.BacklogMemory].Part(), 0.8, "the operator hears of it first")
+		require.Equal(t, "events.fifo", uses[limit.BacklogMemory].Of)
+		require.NoError(t, send("early", routed.First))
+
+		heap(alarm - 92*fsm.IDBytes)
+		for _, mark := range []routed.Mark{routed.First, routed.Filtered} {
+			require.ErrorContains(t, send("late", mark), "topic events.fifo is held, because its deduplication IDs")
+		}
+		s.publishIDs("payments", 1)
+		require.Contains(t, s.reasons("payments")[api.ExplainSiblingHeld], "an SNS topic of this queue is held")
+		for _, live := range []int64{alarm - 92*fsm.IDBytes, alarm + 10_000} {
+			heap(live)
+			require.Len(t, s.a.HeldQueues(0), 1)
+			require.Regexp(t, "Name:events.fifo .*201 deduplication IDs.*five minutes.*SNS:true", fmt.Sprintf("%+v", s.a.HeldQueues(0)))
+		}
+
+		heap(0)
+		time.Sleep(5*time.Minute + time.Second)
+		heap(alarm - 92*fsm.IDBytes)
+		require.NoError(t, send("late", routed.First))
+		require.Empty(t, s.a.HeldQueues(0))
+	})
 }
 
 func TestTheMemoryAlarmNamesTheLargestOwnerOfIDs(t *testing.T) {

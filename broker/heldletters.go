@@ -8,30 +8,26 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Dead letters count for their queue, so they can hold one that is empty and has healthy workers. This file has
 // the advice for such a queue, which the status, explanations and the log share.
 
-// versionHidesRoute is the machine version from which all nodes call hideRoute.
-const versionHidesRoute = 8
-
 // letterReport is a queue with its dead letters.
 type letterReport struct {
 	queue, letters api.QueueInfo
-	noRoute        string // sentences that name the binding or target for which letters wait, or ""
+	noRoute        *fsm.ExplainedCause // the binding or target for which letters wait, or nil
 }
 
 func readLetters(s fsm.View, sh *shard, queue string) (r letterReport) {
 	r.queue, _ = s.Queue(queue)
 	r.letters, _ = s.Queue(r.queue.DeadLetter)
-	reasons := routeReasons(s, sh, queue)
-	if i := slices.IndexFunc(reasons, func(y transport.ExplainReason) bool { return y.Kind == api.ExplainTargetMissing }); i >= 0 {
-		r.noRoute = reasons[i].Text + "."
+	causes := routeCauses(s, sh, queue)
+	if i := slices.IndexFunc(causes, func(y fsm.ExplainedCause) bool { return y.Kind == api.ExplainTargetMissing }); i >= 0 {
+		r.noRoute = &causes[i]
 	} else if f, _ := s.Forwarding(r.queue.Incarnation, fsm.LetterCursor{}, 1); f.Obstacle == api.ExplainTargetMissing {
-		r.noRoute = reasonText(&fsm.ExplainedCause{Kind: f.Obstacle, Count: f.Letters, Name: f.To}) + "."
+		r.noRoute = &fsm.ExplainedCause{Kind: f.Obstacle, Count: f.Letters, Name: f.To}
 	}
 	return r
 }
@@ -41,16 +37,12 @@ func (r *letterReport) forwardsLetters() bool {
 	return r.queue.DeadLetterTarget != "" || r.queue.Rules.OrNone().DeadLetterRoute.Set
 }
 
-// hideRoute returns a text that may end with a noRoute, without the names on which the user has no right.
-func (r rights) hideRoute(text string) string {
-	_, rest, _ := strings.Cut(text, namedAfter[api.ExplainTargetMissing])
-	end := strings.IndexAny(rest, " :")
-	if end < 0 {
-		return text
-	}
-	x := transport.ExplainReply{Reasons: []transport.ExplainReason{{Kind: api.ExplainTargetMissing, Name: rest[:end], Text: text}}}
-	r.hideReasons(&x)
-	return x.Reasons[0].Text
+// addRoute adds to the detail of a held queue for what its letters wait. The status is gathered for all users, so
+// the sentence is worded with and without names, and hideHeld chooses.
+func addRoute(h *api.HeldQueue, y fsm.ExplainedCause) {
+	h.Target, h.Detail = guardedName(&y), h.Detail+" "+targetText(&y)+"."
+	y.Name, y.Key = hiddenName, hiddenName
+	h.PublicDetail += " " + targetText(&y) + "."
 }
 
 // offerFunc makes a remedy of a command. loss is what the command deletes.
@@ -62,7 +54,7 @@ func (r *letterReport) letterRemedies(offer offerFunc, more string) (all []api.R
 	name := r.queue.Name
 	update, explain, from := remedy.Ferry("queue update", name), remedy.Ferry("explain", name), name
 	switch {
-	case r.noRoute != "":
+	case r.noRoute != nil:
 		from = r.letters.Name // letters that have reached a target stay there
 		all = append(all, offer(most+" that wait for a route. Add the missing binding or queue, which this command names.", explain, ""))
 	case r.forwardsLetters(): // they may be retries
@@ -75,7 +67,7 @@ func (r *letterReport) letterRemedies(offer offerFunc, more string) (all []api.R
 			update.Flag("--dlq-max-messages", "0").Flag("--dlq-max-bytes", "0"), ""))
 	}
 	all = append(all, offer("Redrive them, if the consumers can process them now.", remedy.Ferry("dlq redrive", from).Flag("--all"), ""))
-	if ttl := r.shorterTTL(); ttl != "" && r.noRoute == "" { // letters with a route do not expire
+	if ttl := r.shorterTTL(); ttl != "" && r.noRoute == nil { // letters with a route do not expire
 		all = append(all, offer("Or let them expire.", update.Flag("--dlq-ttl", ttl),
 			"This permanently deletes the dead letters that are older than "+ttl+", now and later."))
 	}
@@ -114,7 +106,10 @@ func (r *letterReport) remedyLine() string {
 // letterAdvice returns the remedies of a queue that is mostly dead letters: for the log, and without names for all users.
 func letterAdvice(s fsm.View, sh *shard, queue string) (logged, public string) {
 	r := readLetters(s, sh, queue)
-	logged = strings.TrimSpace(r.remedyLine() + " " + r.noRoute)
+	logged = r.remedyLine()
+	if r.noRoute != nil {
+		logged += " " + targetText(r.noRoute)
+	}
 	r.queue.Name, r.letters.Name = "QUEUE", "QUEUE"+api.DeadLetterSuffix
 	clause := func(text string) string { return strings.ToLower(text[:1]) + strings.TrimSuffix(text[1:], ".") }
 	return clause(logged), clause(r.remedyLine())

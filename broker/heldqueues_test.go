@@ -10,9 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
-	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -98,17 +96,12 @@ func TestExplainNamesTheHeldQueueForWhichOthersWait(t *testing.T) {
 			require.NoError(t, err)
 			time.Sleep(2 * time.Second)
 		}
-		user := userWith("look:q")
-		rules, err := access.Compile(1, access.Document{Users: []access.User{user}}.Encode())
-		require.NoError(t, err)
-		for queue, kind := range map[string]string{"sibling": api.ExplainSiblingHeld, "q": api.ExplainTargetHeld} {
-			x := transport.ExplainReply{Reasons: []transport.ExplainReason{{Kind: kind, Name: "large", Text: s.reasons(queue)[kind]}}}
-			require.Regexp(t, "held queue large:|target large: it is held", x.Reasons[0].Text)
-			forOlderNode := []transport.ExplainReason{x.Reasons[0]}
-			hideNewReasons(forOlderNode)
-			newRights(rules, user.Name).hideReasons(&x)
-			require.Equal(t, x.Reasons, forOlderNode)
-			require.NotContains(t, x.Reasons[0].Text+x.Reasons[0].Name, "large")
+		require.Contains(t, s.reasons("sibling")[api.ExplainSiblingHeld], "the held queue large:")
+		require.Contains(t, s.reasons("q")[api.ExplainTargetHeld], "the target large: it is held")
+		for queue, want := range map[string]string{"sibling": "the held queue (hidden):", "q": "the target (hidden): it is held"} {
+			reasons := s.reasonsFor("nobody", queue)
+			require.Contains(t, reasons, want)
+			require.NotContains(t, reasons, "large")
 		}
 	})
 }

@@ -10,49 +10,47 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Machine version 7 has no bound for histories. Here they take 60 % of the memory, which is above the alarm.
 func TestOldHistoriesHoldOnlyTheirOwnQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const memory, letters = 2_000_000, 112
-		ctx := t.Context()
-		s := newStage(t, 7, func(o *Options) { o.BacklogLimit = memory / budget.MessagesPart })
-		conn := s.dial(s.a)
+		old := newOldData(t, 7)
 		fail := func(queue string, messages int) {
-			require.NoError(t, conn.CreateQueue(ctx, queue, client.QueueSettings{}))
-			_, err := conn.PublishBatch(ctx, queue, make([]client.Message, messages))
-			require.NoError(t, err)
+			old.create(queue, api.QueueSettings{}, api.QueueOptions{})
+			old.publish(queue, messages)
 			for range 10 {
-				taken, err := conn.Take(ctx, queue, client.TakeOptions{Max: messages})
-				require.NoError(t, err)
-				require.Len(t, taken, messages)
-				var nacks []client.Settlement
-				for _, m := range taken {
-					nacks = append(nacks, m.Handle.Nack(client.WithError(strings.Repeat("x", 1000)), client.WithDelay(time.Millisecond)))
+				nacks := old.apply(&command.Take{OpHeader: old.header(), Queue: queue, Consumer: 1, MaxMessages: uint32(messages), QueueLease: true})
+				require.Len(t, nacks, messages)
+				for i := range nacks {
+					nacks[i].Action, nacks[i].Reason, nacks[i].DelayMs, nacks[i].Error = api.ActionNack, api.ReasonMessage, 1, strings.Repeat("x", 1000)
 				}
-				_, err = conn.Settle(ctx, nacks...)
-				require.NoError(t, err)
+				old.apply(&command.Settle{OpHeader: old.header(), Items: nacks})
 				time.Sleep(time.Second)
 			}
 		}
+		fail("other", 3)
+		old.publish("other", 1000)
+		fail("failing", letters)
+
+		ctx := t.Context()
+		s := stageOf(t, old.upgrade(), func(o *Options) { o.BacklogLimit = memory / budget.MessagesPart })
+		time.Sleep(time.Second)
 		publish := func(queue string) error {
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			_, err := s.dial(s.a).Publish(ctx, queue, client.Message{})
 			return err
 		}
-		fail("other", 3)
-		_, err := conn.PublishBatch(ctx, "other", make([]client.Message, 1000))
-		require.NoError(t, err)
-		fail("failing", letters)
-
 		require.Empty(t, s.a.Alarms(0))
 		require.NoError(t, publish("other"))
 		require.Error(t, publish("failing"))
 		require.Len(t, s.a.HeldQueues(0), 1)
-		_, err = conn.PurgeQueue(ctx, "failing.dlq")
+		_, err := s.dial(s.a).PurgeQueue(ctx, "failing.dlq")
 		require.NoError(t, err)
 		require.NoError(t, publish("failing"))
 	})

@@ -7,10 +7,10 @@ import (
 
 // readIdentity answers the query "identity", which returns the client's own user, how it has logged in, and its
 // rights and limits. The reply has nothing of other users, and no hash of a token.
-func readIdentity(node string, p access.Principal, r rights) transport.QueryReply {
+func readIdentity(o *Options, p access.Principal, r rights) transport.QueryReply {
 	u := r.user
 	id := transport.Identity{
-		User: p.User, Login: transport.LoginCertificate, TokenID: p.Token, Node: node,
+		User: p.User, Login: transport.LoginCertificate, TokenID: p.Token, Node: o.Node, QueueType: o.QueueType,
 		Admin: u.Admin, Publish: u.Publish, Consume: u.Consume, Manage: u.Manage, Look: u.Look,
 		PublishRate: uint32(u.PublishRate), Connections: uint32(u.Connections),
 	}

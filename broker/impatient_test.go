@@ -10,7 +10,7 @@ import (
 )
 
 func TestWithoutRetryBusyAFullQueueIsReportedAtOnce(t *testing.T) {
-	inBothVersions(t, func(t *testing.T, s *stage) {
+	onStage(t, func(t *testing.T, s *stage) {
 		ctx, conn := t.Context(), s.dial(s.a, client.WithoutRetryBusy())
 		require.NoError(t, conn.CreateQueue(ctx, "q", client.QueueSettings{MaxBytes: 1000}))
 		began := time.Now()

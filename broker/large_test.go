@@ -67,14 +67,9 @@ func (s *takeStage) takeSame(c *client.Conn, queue string, want client.Message) 
 	return taken[0]
 }
 
-func TestOpenConnectionSendsTheLargestMessageOnceTheVersionHasRisen(t *testing.T) {
+func TestTheLargestMessagePassesAFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, m := newLargeStage(t, command.VersionTakes), messageOfSize(api.MaxMessageBytesV4)
-		_, err := s.far.Publish(t.Context(), "q", m)
-		require.ErrorIs(t, err, client.ErrTooLarge)
-		require.ErrorContains(t, err, "needs machine version 4")
-		require.Equal(t, 1, strings.Count(err.Error(), "too large"), err)
-		s.g.raise(command.VersionLarge)
+		s, m := newLargeStage(t, command.VersionServed), messageOfSize(api.MaxMessageBytesV4)
 		s.publishAt(s.far, "q", m)
 		s.takeSame(s.far, "q", m)
 	})
@@ -82,7 +77,7 @@ func TestOpenConnectionSendsTheLargestMessageOnceTheVersionHasRisen(t *testing.T
 
 func TestNodeDeliversMessagesThatItWouldNotAccept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, m := newLargeStage(t, command.VersionLarge, func(o *Options) {
+		s, m := newLargeStage(t, command.VersionServed, func(o *Options) {
 			if o.Node == "b" {
 				o.MessageMax = 1 << 10
 			}
@@ -98,7 +93,7 @@ func TestNodeDeliversMessagesThatItWouldNotAccept(t *testing.T) {
 
 func TestLargeMessageGoesEveryWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newLargeStage(t, command.VersionLarge), t.Context()
+		s, ctx := newLargeStage(t, command.VersionServed), t.Context()
 		m, edited := messageOfSize(3<<20), messageOfSize(3<<20+1)
 		require.NoError(t, s.near.CreateTopic(ctx, "t", client.TopicSettings{}))
 		require.NoError(t, s.near.Subscribe(ctx, client.Subscription{Topic: "t", Queue: "sub"}))
@@ -139,7 +134,7 @@ func TestLargeMessageGoesEveryWay(t *testing.T) {
 
 func TestBatchWithLargeMessagesKeepsItsOrderForBrowsingAndALimitedConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newLargeStage(t, command.VersionLarge)
+		s := newLargeStage(t, command.VersionServed)
 		var batch []client.Message
 		var want []string
 		for _, size := range []int{1, 5 << 20, 4 << 20, 2, 1<<20 + 1, 3} {
@@ -167,7 +162,7 @@ func TestBatchWithLargeMessagesKeepsItsOrderForBrowsingAndALimitedConsumer(t *te
 func TestReleasedClientGetsTheSmallMessagesBehindLargeOnes(t *testing.T) {
 	for _, noAck := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s, first := newLargeStage(t, command.VersionLarge), messageOfSize(1<<20+1) // it would fit into the frame
+			s, first := newLargeStage(t, command.VersionServed), messageOfSize(1<<20+1) // it would fit into the frame
 			for _, m := range []client.Message{first, messageOfSize(9 << 20), {Body: []byte("small")}} {
 				s.publishAt(s.near, "q", m)
 			}
@@ -196,7 +191,7 @@ func TestReleasedClientGetsTheSmallMessagesBehindLargeOnes(t *testing.T) {
 
 func TestReleasedClientGetsADeadLetterOfOneMiB(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, m := newLargeStage(t, command.VersionLarge), messageOfSize(api.MaxMessageBytes)
+		s, m := newLargeStage(t, command.VersionServed), messageOfSize(api.MaxMessageBytes)
 		s.declare("first", client.QueueSettings{}, routeTo("q"))
 		s.publishAt(s.near, "first", m)
 		require.NoError(t, s.settle(s.near, s.takeSame(s.near, "first", m).Handle.Reject("bad")))
@@ -214,7 +209,7 @@ func attachedForLarge(t *testing.T, b *Broker) *testClient {
 	return c
 }
 
-func TestLargeMessageIsToldToWaitWhileItsNodeCatchesUp(t *testing.T) {
+func TestLargeCommitIsToldToWaitWhileItsNodeCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newLeading(t, "a")
 		c := attachedForLarge(t, startBroker(t, "a", g, nil, acceptsLarge, func(o *Options) { o.Heartbeat = time.Minute }))
@@ -224,36 +219,81 @@ func TestLargeMessageIsToldToWaitWhileItsNodeCatchesUp(t *testing.T) {
 		g.mu.Lock()
 		g.lag = 1
 		g.mu.Unlock()
-		body := strings.Repeat("x", api.MaxMessageBytes+1)
-		require.Equal(t, api.CauseLag, c.wantCode(c.publish("q", body), api.CodeBusy).Cause)
-		require.Equal(t, api.CauseLag, c.wantCode(c.commit(nil, "q", body), api.CodeBusy).Cause)
+		body := strings.Repeat("x", api.MaxMessageBytes)
+		require.Equal(t, api.CauseLag, c.wantCode(c.commit(nil, "q", body, body), api.CodeBusy).Cause)
 		// The same holds for every feature of a later machine version.
-		take := transport.Take{OpHeader: c.header(), Queue: "q", MaxMessages: 1}
-		require.Equal(t, api.CauseLag, c.wantCode(c.send(transport.OpTake, take), api.CodeBusy).Cause)
+		consume := transport.Consume{OpHeader: c.header(), Queue: "q", Priority: 1}
+		require.Equal(t, api.CauseLag, c.wantCode(c.send(transport.OpConsume, consume), api.CodeBusy).Cause)
 	})
 }
 
 func TestOnlyALargeMessageAllowsALargeOperation(t *testing.T) {
-	for _, v := range []command.Version{command.VersionTakes, command.VersionLarge} {
-		synctest.Test(t, func(t *testing.T) {
-			c := attachedForLarge(t, newLargeStage(t, v).b)
-			c.result(c.publish("q", strings.Repeat("x", 3<<20))) // it must not count for the next operation
+	synctest.Test(t, func(t *testing.T) {
+		c := attachedForLarge(t, newLargeStage(t, command.VersionServed).b)
+		c.result(c.publish("q", strings.Repeat("x", 3<<20))) // it must not count for the next operation
 
-			to := routed.Address{Keys: slices.Repeat([]string{strings.Repeat("k", 250)}, 12)}
-			one, err := record.Append(to.AppendTo(nil), &record.Message{})
-			require.NoError(t, err)
-			route := transport.Route{OpHeader: c.header(), Count: api.MaxItems, Records: bytes.Repeat(wire.AppendBytes(nil, one), api.MaxItems)}
-			r := c.wantCode(c.send(transport.OpRoute, route), api.CodeTooLarge)
-			require.Contains(t, r.Detail, "belong to no large message")
-		})
+		to := routed.Address{Keys: slices.Repeat([]string{strings.Repeat("k", 250)}, 12)}
+		one, err := record.Append(to.AppendTo(nil), &record.Message{})
+		require.NoError(t, err)
+		route := transport.Route{OpHeader: c.header(), Count: api.MaxItems, Records: bytes.Repeat(wire.AppendBytes(nil, one), api.MaxItems)}
+		r := c.wantCode(c.send(transport.OpRoute, route), api.CodeTooLarge)
+		require.Contains(t, r.Detail, "belong to no large message")
+	})
+}
+
+// commitCopies commits a message n times to the queue q.
+func commitCopies(ctx context.Context, c *client.Conn, m client.Message, n int) error {
+	tx := c.NewTx()
+	for range n {
+		tx.Publish("q", m)
 	}
+	_, err := tx.Commit(ctx)
+	return err
+}
+
+func TestLargeCommitPassesAFollowerOnceTheVersionHasRisen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionServed), messageOfSize(400_000)
+		err := commitCopies(t.Context(), s.far, m, 3)
+		require.ErrorIs(t, err, client.ErrTooLarge)
+		require.ErrorContains(t, err, "needs machine version 11")
+		require.Equal(t, 1, strings.Count(err.Error(), "too large"), err)
+
+		s.g.raise(command.VersionLargeCommits)
+		old := attached(t, s.b, 1)
+		old.consume("q", 1)
+		for _, n := range []int{3, 15} { // the second has an oversized frame
+			require.NoError(t, commitCopies(t.Context(), s.far, m, n))
+			for range n {
+				require.True(t, string(m.Body) == bodyOf(t, old.delivery()), "a client without large messages gets them")
+			}
+		}
+	})
+}
+
+func TestLargeCommitHasTheLimitAndTheMemoryOfALargeMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionLargeCommits, func(o *Options) { o.MessageMax = 4 << 20 }), messageOfSize(1<<20)
+		require.ErrorContains(t, commitCopies(t.Context(), s.far, m, 5), "--message-max")
+		c, half := attachedForLarge(t, s.b), strings.Repeat("x", 2<<20+1)
+		require.Contains(t, c.wantCode(c.commit(nil, "q", half, half), api.CodeTooLarge).Detail, "--message-max")
+
+		pool := &s.b.o.Budget.LargeIn
+		others, done := usedUp(pool), make(chan error, 1)
+		go func() { done <- commitCopies(t.Context(), s.far, m, 4) }()
+		time.Sleep(time.Second)
+		require.Equal(t, 1, pool.Waiting())
+		others.Close()
+		require.NoError(t, <-done)
+		require.Len(t, s.contents("q"), 4)
+	})
 }
 
 func TestMemoryQueueNamesItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharded(t)
 		s.edit(func(l *layout.Layout) { l.Shards[web].Durability = api.DurabilityMemory })
-		s.groups[web].raise(command.VersionLarge)
+		s.groups[web].raise(command.VersionLargeCommits)
 		acceptsLarge(&s.nodes["b"].o)
 		c := connectTo(t, s.nodes["b"].Broker)
 		c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, FrameMax: transport.LargeFrameMax, Routes: true})
@@ -261,12 +301,14 @@ func TestMemoryQueueNamesItsLimit(t *testing.T) {
 		c.ok(transport.OpAttach, transport.Attach{Group: web, Handle: 1, Session: sessionID(1), Epoch: 1})
 		r := c.wantCode(c.publish("web.q", strings.Repeat("x", 1<<20+1)), api.CodeTooLarge)
 		require.Contains(t, r.Detail, "a memory queue takes at most 1 MiB")
+		r = c.wantCode(c.commit(nil, "web.q", strings.Repeat("x", 1<<20), "x"), api.CodeTooLarge)
+		require.Contains(t, r.Detail, "a memory queue takes at most 1 MiB")
 	})
 }
 
 func TestLargeMessagesWaitForTheirOwnMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, medium := newLargeStage(t, command.VersionLarge), messageOfSize(1<<20)
+		s, medium := newLargeStage(t, command.VersionServed), messageOfSize(1<<20)
 		s.declare("other", client.QueueSettings{}, client.QueueOptions{})
 		var arrived atomic.Bool
 		_, err := s.dial(s.b).Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
@@ -298,11 +340,13 @@ func TestLargeMessagesWaitForTheirOwnMemory(t *testing.T) {
 }
 
 // dialAsDoor returns a connection like the one that the HTTP requests of a caller share.
-func dialAsDoor(t *testing.T, b *Broker) *client.Conn {
+func dialAsDoor(t *testing.T, b *Broker) *client.Conn { return dialAs(t, b, ProtocolHTTP) }
+
+func dialAs(t *testing.T, b *Broker, protocol Protocol) *client.Conn {
 	c, err := client.Dial(t.Context(), "ferry://node:7700", client.WithFollowLeader(false), client.WithoutRetryBusy(),
 		client.WithDialer(func(context.Context, string) (net.Conn, error) {
 			ours, theirs := transport.Pipe()
-			go b.ServeAs(theirs, access.Principal{User: access.AdminUser}, ProtocolHTTP, "127.0.0.1:1", AMQPClient{})
+			go b.ServeAs(theirs, access.Principal{User: access.AdminUser}, protocol, "127.0.0.1:1", AMQPClient{})
 			return ours, nil
 		}))
 	require.NoError(t, err)
@@ -312,7 +356,7 @@ func dialAsDoor(t *testing.T, b *Broker) *client.Conn {
 
 func TestLargeMessagesWithoutMemoryHoldUpNoOtherRequestOfADoor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newLargeStage(t, command.VersionLarge), t.Context()
+		s, ctx := newLargeStage(t, command.VersionServed), t.Context()
 		protocol, large, small := dialAsDoor(t, s.b), messageOfSize(3<<20), messageOfSize(1)
 		s.declare("other", client.QueueSettings{}, client.QueueOptions{})
 		s.publishAt(protocol, "q", large)
@@ -345,7 +389,7 @@ func TestLargeMessagesWithoutMemoryHoldUpNoOtherRequestOfADoor(t *testing.T) {
 
 func TestNodeReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)
+		s, ctx, m := newLargeStage(t, command.VersionServed), t.Context(), messageOfSize(3<<20)
 		s.declare("jobs", client.QueueSettings{}, client.QueueOptions{Unique: true})
 		s.declare("first", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "jobs"})
 		waits := func(name string, reader *Broker, read func()) {
@@ -393,7 +437,7 @@ func TestNodeReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
 
 func TestForwardedMoveDoesNotHoldUpItsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, m := newLargeStage(t, command.VersionLarge), messageOfSize(3<<20)
+		s, m := newLargeStage(t, command.VersionServed), messageOfSize(3<<20)
 		s.declare("jobs", client.QueueSettings{}, client.QueueOptions{Unique: true})
 		m.DedupID = "job"
 		s.publishAt(s.near, "q", m)
@@ -416,7 +460,7 @@ func TestForwardedMoveDoesNotHoldUpItsLink(t *testing.T) {
 
 func TestClientThatStallsInALargeFrameIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newLargeStage(t, command.VersionLarge)
+		s := newLargeStage(t, command.VersionServed)
 		frame := transport.AppendFrame(nil, transport.Frame{Op: transport.OpPublish, Stream: 9, Payload: make([]byte, 7<<20)})
 		_, err := attachedForLarge(t, s.b).c.NetConn().Write(frame[:1<<20])
 		require.NoError(t, err)
@@ -432,7 +476,7 @@ func TestMessageThatWaitsForMemoryNeitherFailsNorIsLost(t *testing.T) {
 	for name, option := range map[string]client.ConsumeOption{"lease": client.WithLease(3 * time.Second), "no acks": client.WithoutAcks()} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, failures := newLargeStage(t, command.VersionLarge), make(chan int, 100)
+				s, failures := newLargeStage(t, command.VersionServed), make(chan int, 100)
 				s.declare("other", client.QueueSettings{}, client.QueueOptions{})
 				_, err := s.far.Consume(t.Context(), "q", func(_ context.Context, d *client.Delivery) error {
 					failures <- d.Failures
@@ -444,7 +488,7 @@ func TestMessageThatWaitsForMemoryNeitherFailsNorIsLost(t *testing.T) {
 				require.NoError(t, s.far.PublishAsync(t.Context(), "other", messageOfSize(1), nil)) // its answer waits too
 				time.Sleep(10 * time.Second)
 				if name == "lease" {
-					require.Contains(t, s.reasons("q")[api.ExplainTooLarge], "Raise --memory-limit")
+					require.Contains(t, s.reasons("q")[api.ExplainSendMemory], "large_out of node b had no room")
 				}
 				time.Sleep(3 * time.Minute)
 				require.Len(t, failures, 1)
@@ -470,7 +514,8 @@ func TestAWaitForMemoryHasItsOwnReason(t *testing.T) {
 
 func TestLargeBroadcastWithoutAcksCrossesALinkOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)
+		s, ctx, m := newLargeStage(t, command.VersionServed), t.Context(), messageOfSize(3<<20)
+		s.b.o.Peers.(*fakePeers).announceNoRepeats() // this works with the last release too
 		require.NoError(t, s.near.CreateTopic(ctx, "t", client.TopicSettings{}))
 		var intact atomic.Int32
 		for _, queue := range []string{"x", "y", "z"} {
@@ -488,13 +533,7 @@ func TestLargeBroadcastWithoutAcksCrossesALinkOnce(t *testing.T) {
 		s.publishAt(s.near, "t", m)
 		time.Sleep(5 * time.Second)
 		require.EqualValues(t, 3, intact.Load())
-		sent := 0
-		for _, e := range recorded[transport.PeerEvents](link, transport.OpPeerEvents) {
-			for _, x := range e.Deliveries {
-				sent += len(x.Delivery.Record)
-			}
-		}
-		require.InDelta(t, len(m.Body), sent, 1000)
+		require.InDelta(t, len(m.Body), relayedBytes(s), 1000)
 	})
 }
 
@@ -514,7 +553,6 @@ func (l slowLink) Read(b []byte) (int, error) {
 func TestLargeMessagePassesASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newLeading(t, "a")
-		g.raise(command.VersionLarge)
 		b, m := startBroker(t, "a", g, nil, acceptsLarge), messageOfSize(6<<20)
 		var dials atomic.Int32
 		c, err := client.Dial(t.Context(), "ferry://a:7700", client.WithFollowLeader(false), client.WithRequestTimeout(time.Minute),

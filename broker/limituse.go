@@ -8,7 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -62,6 +62,7 @@ func (b *Broker) noteShard(ctx context.Context, all *limit.Uses, rep *replica) {
 	inPages(func(s fsm.View, first uint64) uint64 { return s.NoteSessionLimits(all, highest, first, queuesAtOnce) })
 	disk, memory := rep.dispatcher.Rooms()
 	inPages(func(s fsm.View, first uint64) uint64 { return noteBacklogs(all, s, rep.shard, first, disk, memory) })
+	rep.group.View(func(s fsm.View) { noteTopicIDs(all, s, rep.shard, memory) })
 	for k, id := range highest {
 		if !all[k].High() {
 			continue

@@ -105,7 +105,7 @@ func groupsOfDeadLetterQueues(l *layout.Layout, prefix string) (groups []uint32)
 // mergedList answers a query for a list that concerns several shards.
 func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.QueryReply, error) {
 	switch x.Kind {
-	case transport.QueryQueues:
+	case transport.QueryQueues, transport.QueryHistories:
 		var all transport.QueueList
 		return mergePages(ctx, qs, x, &all, func(l *transport.QueueList) {
 			all.Queues, all.More = mergeByName(all.Queues, l.Queues, all.More || l.More, page(x.Limit), func(i *api.QueueInfo) string { return i.Name })
@@ -159,10 +159,15 @@ func mergeByName[T any](a, b []T, more bool, limit int, name func(*T) string) ([
 	return cut(a, more, limit)
 }
 
-// cut returns at most limit items, and whether the list goes on after them. more says that it goes on after
-// the given items.
+// cut returns the items that fit into a page, at most limit, and whether the list goes on after them. more says
+// that it goes on after the given items. Shards cut their pages by the same rule, so a merged page never goes
+// beyond the last item of a shard that has more.
 func cut[T any](items []T, more bool, limit int) ([]T, bool) {
-	return items[:min(len(items), limit)], more || len(items) > limit
+	n := 0
+	for bytes := 0; n < min(len(items), limit) && bytes <= exchangePageBytes; n++ {
+		bytes += bytesInPage(&items[n])
+	}
+	return items[:n], more || len(items) > n
 }
 
 // mergePages asks all shards of a query at once, and calls add with each page in the order of the groups. add

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/internal/text/jwt"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
@@ -65,10 +65,12 @@ type caller struct {
 
 // AMQPClient is what operators see of an AMQP client, besides what the AMQP server says in Hello.
 type AMQPClient struct {
-	Name     string // its connection_name, or ""
-	Vhost    string
-	Channels func() int         // counts the open ones
-	Limits   func(limit.Report) // reports the use of the limits that the AMQP server enforces
+	Name      string // its connection_name, or ""
+	Container string // its container ID in AMQP 1.0, or "" in 0-9-1
+	Vhost     string
+	Since     time.Time          // the AMQP server may connect to the broker again meanwhile
+	Channels  func() int         // counts the open ones
+	Limits    func(limit.Report) // reports the use of the limits that the AMQP server enforces
 }
 
 // isSampler reports whether the console uses the connection to read in the background. Such a

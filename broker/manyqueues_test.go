@@ -21,12 +21,12 @@ const (
 )
 
 // withSmallQueues runs a test with a backlog in each of many queues.
-func withSmallQueues(t *testing.T, version command.Version, test func(t *testing.T, s *takeStage, queues []string)) {
+func withSmallQueues(t *testing.T, test func(t *testing.T, s *takeStage, queues []string)) {
 	if testing.Short() {
 		t.Skip("long")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s := &takeStage{stage: newStage(t, version, func(o *Options) { o.BacklogLimit = smallQueuesLimit })}
+		s := &takeStage{stage: newStage(t, command.VersionCurrent, func(o *Options) { o.BacklogLimit = smallQueuesLimit })}
 		s.near, s.far = s.dial(s.a), s.dial(s.b)
 		s.declare("neighbour", client.QueueSettings{}, client.QueueOptions{})
 		var queues []string
@@ -79,7 +79,7 @@ func TestABadDeployOnManyQueuesStopsNoNeighbour(t *testing.T) {
 		"silence": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+			withSmallQueues(t, func(t *testing.T, s *takeStage, queues []string) {
 				for range 12 {
 					s.serveNeighbour(100)
 					s.settleEach(queues, smallBacklog, fail)
@@ -95,18 +95,8 @@ func TestABadDeployOnManyQueuesStopsNoNeighbour(t *testing.T) {
 	}
 }
 
-func TestBelowTheVersionWithABrakeQueuesAreOnlyPaced(t *testing.T) {
-	withSmallQueues(t, 9, func(t *testing.T, s *takeStage, queues []string) {
-		for range 15 {
-			s.serveNeighbour(10)
-			s.settleEach(queues, 20, func(h client.Handle) client.Settlement { return h.Reject("") })
-		}
-		require.Contains(t, s.reasons(queues[0]), api.ExplainPaced)
-	})
-}
-
 func TestALoweredLimitWaitsUntilItsDeadLettersLeave(t *testing.T) {
-	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+	withSmallQueues(t, func(t *testing.T, s *takeStage, queues []string) {
 		s.declare("full", client.QueueSettings{}, client.QueueOptions{MaxReady: new(uint64(10))})
 		limit := client.OptionsChange{SetRules: client.QueueRules{MaxReady: api.LimitOf(10)}}
 		for _, queue := range queues {
@@ -133,7 +123,7 @@ func TestALoweredLimitWaitsUntilItsDeadLettersLeave(t *testing.T) {
 }
 
 func TestManyQueuesArePacedInFewEntries(t *testing.T) {
-	withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+	withSmallQueues(t, func(t *testing.T, s *takeStage, queues []string) {
 		index := func() (i uint64) {
 			s.g.View(func(v fsm.View) { i = v.Index() })
 			return i
@@ -175,7 +165,7 @@ func TestANewLoaderFillsItsBatchBesideManyFailingQueues(t *testing.T) {
 		"silence": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSmallQueues(t, command.VersionCurrent, func(t *testing.T, s *takeStage, queues []string) {
+			withSmallQueues(t, func(t *testing.T, s *takeStage, queues []string) {
 				s.settleEach(queues, smallBacklog, settle)
 				time.Sleep(10 * time.Second)
 				_, err := s.near.PublishBatch(t.Context(), "neighbour", make([]client.Message, 200))

@@ -31,8 +31,6 @@ const (
 	amqpFrame = 256 << 10
 	// smallFrame is the largest payload that is read into the connection's own buffer, and never waits for memory.
 	smallFrame = 4 << 10
-	// pooledFrame is the largest payload whose buffer is used again. A full batch of the Go client fits.
-	pooledFrame = 288 << 10
 
 	// The memory of an idle connection: its buffers, the stacks of its goroutines, and its session.
 	plainConnBytes     = 48 << 10
@@ -177,13 +175,9 @@ func (c *conn) takeLarge(size int) error {
 	}
 	c.excuseSilence(began) // the wait for memory must not count as missed heartbeats of the client
 	defer a.Give(size)
-	// For a size between the two cases, buf stays nil and ReadFrame allocates it.
-	var buf []byte
-	if size <= pooledFrame {
-		buf = transport.FrameBuffer(size)
-		defer transport.FreeFrameBuffer(buf)
-	} else if frames.Oversized(size) {
-		buf = make([]byte, size) // growing it would need twice the memory
+	buf := transport.FrameBuffer(size)
+	defer transport.FreeFrameBuffer(buf)
+	if frames.Oversized(size) {
 		c.t.SetReadDeadline(time.Now().Add(transport.LargeFrameTime))
 		defer c.t.SetReadDeadline(time.Time{})
 	}

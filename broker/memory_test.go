@@ -79,20 +79,17 @@ func TestOnlyLargeFramesWaitForMemory(t *testing.T) {
 
 func TestDeliveriesThatWaitDropTheirRecordsAndFindThemAgain(t *testing.T) {
 	for name, x := range map[string]struct {
-		version                command.Version
 		follower, empty, noAck bool
 		kept                   bool
 	}{
-		"at the leader":         {version: 3},
-		"at a follower":         {version: 4, follower: true},
-		"at an empty replica":   {version: 4, follower: true, empty: true},
-		"not from an old node":  {version: 3, follower: true, kept: true},
-		"not without any lease": {version: 4, follower: true, noAck: true, kept: true},
+		"at the leader":         {},
+		"at a follower":         {follower: true},
+		"at an empty replica":   {follower: true, empty: true},
+		"not without any lease": {follower: true, noAck: true, kept: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newPair(t, smallBudget)
-				p.g.raise(x.version)
+				p := newPair(t, smallBudget, leaderReports(command.VersionServed))
 				at := p.a
 				if x.follower {
 					at = p.b

@@ -80,6 +80,9 @@ type Options struct {
 	// SQSKey returns the current SQS key. Any goroutine calls it. Without it, the node has none.
 	SQSKey func() SQSKey
 
+	// QueueType is the node's default for the virtual hosts that have none. Clients that import queues ask for it.
+	QueueType string
+
 	// Limits. The last value in each comment is the default.
 
 	MessageMax     int           // bytes of a message that is accepted, headers included; 1 MiB

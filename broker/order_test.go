@@ -38,8 +38,15 @@ type stage struct {
 }
 
 func newStage(t *testing.T, v command.Version, change ...func(*Options)) *stage {
+	g := newLeading(t, "a")
+	g.raise(v)
+	return stageOf(t, g, change...)
+}
+
+// stageOf is like newStage, for a group that node a already leads.
+func stageOf(t *testing.T, g *fakeGroup, change ...func(*Options)) *stage {
 	s := &stage{t: t}
-	s.pair = newPair(t, append(change, func(o *Options) {
+	s.pair = pairOf(t, g, append(change, func(o *Options) {
 		o.Disk = func() (free, mark uint64, err error) {
 			if s.diskFull.Load() {
 				return 0, 1000, nil
@@ -47,7 +54,6 @@ func newStage(t *testing.T, v command.Version, change ...func(*Options)) *stage 
 			return 1 << 30, 1000, nil
 		}
 	})...)
-	s.g.raise(v)
 	var commits sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(func() { cancel(); commits.Wait() })
@@ -233,7 +239,7 @@ func testOrder(t *testing.T, seed uint64) {
 	const hour = time.Hour // no call times out, so each outcome is known
 	r := rand.New(rand.NewPCG(seed, 0))
 	fork := func() *rand.Rand { return rand.New(rand.NewPCG(r.Uint64(), 0)) }
-	version, raised := []command.Version{3, 2, 2}[seed%3], seed%3 == 2
+	version, raised := []command.Version{command.VersionCurrent, command.VersionServed, command.VersionServed}[seed%3], seed%3 == 2
 	rate := []int{0, 0, 40, 500}[r.IntN(4)]
 	s := newStage(t, version, func(o *Options) { o.PublishRate, o.PublishBurst = rate, rate })
 	s.g.mu.Lock()
@@ -272,7 +278,7 @@ func testOrder(t *testing.T, seed uint64) {
 			time.Sleep(time.Duration(r.IntN(1<<r.IntN(10))) * time.Millisecond)
 			s.disturb(r)
 			if raised && i == 4 {
-				s.g.raise(3)
+				s.g.raise(command.VersionCurrent)
 			}
 		}
 	})
@@ -291,18 +297,14 @@ func testOrder(t *testing.T, seed uint64) {
 	}
 }
 
-// inBothVersions runs a test on a cluster with chains and on one without.
-func inBothVersions(t *testing.T, test func(*testing.T, *stage), change ...func(*Options)) {
-	for _, v := range []command.Version{2, 3} {
-		t.Run(fmt.Sprint("version ", v), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, newStage(t, v, change...)) })
-		})
-	}
+// onStage runs a test on a new stage.
+func onStage(t *testing.T, test func(*testing.T, *stage), change ...func(*Options)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newStage(t, command.VersionServed, change...)) })
 }
 
 // A final refusal concerns only its message, and a full queue only those from the refused one on.
 func TestBatchKeepsAResultForEachMessage(t *testing.T) {
-	inBothVersions(t, func(t *testing.T, s *stage) {
+	onStage(t, func(t *testing.T, s *stage) {
 		conn := s.dial(s.a, client.WithRequestTimeout(5*time.Second))
 		require.NoError(t, conn.CreateQueue(t.Context(), "q", client.QueueSettings{MaxBytes: 100, Dedup: time.Hour, DedupCapacity: 10}))
 		sized := func(id string, n int) client.Message { return client.Message{DedupID: id, Body: make([]byte, n)} }
@@ -326,7 +328,7 @@ func TestBatchKeepsAResultForEachMessage(t *testing.T) {
 
 // A batch that waits for a full queue holds up neither other queues nor ErrBusy of PublishAsync.
 func TestNothingWaitsBehindAFullQueue(t *testing.T) {
-	inBothVersions(t, func(t *testing.T, s *stage) {
+	onStage(t, func(t *testing.T, s *stage) {
 		conn := s.dial(s.a, client.WithMaxInFlight(100, 1<<20))
 		require.NoError(t, conn.CreateQueue(t.Context(), "full", client.QueueSettings{MaxMessages: 5}))
 		require.NoError(t, conn.CreateQueue(t.Context(), "free", client.QueueSettings{}))
@@ -352,7 +354,7 @@ func TestNothingWaitsBehindAFullQueue(t *testing.T) {
 // Whenever the deadline is, no attempt is unanswered then.
 func TestFullQueueIsNoUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, 3)
+		s := newStage(t, command.VersionServed)
 		admin := s.dial(s.a)
 		require.NoError(t, admin.CreateQueue(t.Context(), "q", client.QueueSettings{MaxMessages: 1}))
 		_, err := admin.Publish(t.Context(), "q", client.Message{})
@@ -376,7 +378,7 @@ func TestFullQueueIsNoUnknownOutcome(t *testing.T) {
 // WithRetryBusy waits as long as the queue takes messages. After a timeout it tries each message
 // once, until the queue takes one again.
 func TestRetryBusyEndsWithoutProgress(t *testing.T) {
-	inBothVersions(t, func(t *testing.T, s *stage) {
+	onStage(t, func(t *testing.T, s *stage) {
 		const timeout = 2 * time.Second
 		conn := s.dial(s.a, client.WithRequestTimeout(timeout), client.WithRetryBusy())
 		require.NoError(t, conn.CreateQueue(t.Context(), "q", client.QueueSettings{MaxMessages: 2, DispatchRate: 10}))
@@ -413,7 +415,7 @@ func TestRetryBusyEndsWithoutProgress(t *testing.T) {
 // The client cuts its batches to the burst, so a batch passes at the rate and locks nothing out.
 func TestBatchesAreCutToTheBurst(t *testing.T) {
 	const rate = 20
-	inBothVersions(t, func(t *testing.T, s *stage) {
+	onStage(t, func(t *testing.T, s *stage) {
 		conn := s.dial(s.a)
 		require.NoError(t, s.dial(s.a).CreateQueue(t.Context(), "q", client.QueueSettings{}))
 		began := time.Now()

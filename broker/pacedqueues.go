@@ -43,7 +43,7 @@ func slowedLike(h dispatch.HeldQueue, all []dispatch.HeldQueue) (others uint32) 
 	return others
 }
 
-// slowedDetail returns the sentences that follow detail. They name the memory, because older clients show no Title.
+// slowedDetail returns the sentences that follow detail.
 func (r *heldReport) slowedDetail() (text string) {
 	if r.PacedMillis != 0 {
 		text = " It is paced to save memory: " + pacedText(r.PacedMillis) + "."

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -37,8 +36,6 @@ func TestWhoANameAndAPasswordLogInAs(t *testing.T) {
 		s := newSecured(t, userWith())
 		s.users.Users = append(s.users.Users, access.User{Name: access.AnonymousUser})
 		s.root.ok(transport.OpControl, s.change())
-		require.Equal(t, api.CodeUnsupported, s.root.outcome(transport.OpControl, s.passwords(t, "admin")), "an old node could not decode it")
-		s.g.raise(command.VersionExtras)
 		s.root.ok(transport.OpControl, s.passwords(t, "admin"))
 		login := func(name, password string, confidential bool) string {
 			p, err := s.b.Authenticate(Credentials{Named: &NamedSecret{name, access.NewSecret(password), confidential}}, ProtocolAMQP, name)
@@ -85,7 +82,6 @@ type slowHashes struct {
 func withSlowHashes(t *testing.T, play func(*testing.T, *slowHashes)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowHashes{secured: newSecured(t, userWith())}
-		s.g.raise(command.VersionExtras)
 		var logins []string
 		for i := range 50 {
 			logins = append(logins, fmt.Sprint(i))

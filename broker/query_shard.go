@@ -53,9 +53,6 @@ func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply tr
 	default:
 		reply, err = qs.askLeader(ctx, sh, &q)
 	}
-	if q.Kind == transport.QueryDrops && err == nil && new(transport.DropList).Decode(reply.Body) != nil {
-		err = errNoDrops() // a node with an older build has answered with a list of queues
-	}
 	reply.Group = sh.id
 	// If the comparison with this leader has failed but it has answered now, it may have newer rules than those
 	// that allowed the query. The query then fails with the comparison's error.
@@ -237,7 +234,7 @@ func (qs *queries) readStale(ctx context.Context, rep *replica, q *transport.Que
 func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Query) (transport.QueryReply, error) {
 	switch q.Kind {
 	case transport.QuerySubscriptions:
-		return readSubscriptions(g, q, polledQueues(ctx, sh))
+		return readSubscriptions(g, q, sh.watches.Polled(ctx))
 	case transport.QueryAccess:
 		return readAccess(qs.rules), nil
 	case transport.QueryBrowse:
@@ -246,6 +243,9 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 		return qs.readTrace(ctx, g, q)
 	case transport.QueryUses:
 		return qs.readUses(g), nil
+	case transport.QueryHistoryRoom:
+		room, _ := qs.historyRoom(sh)
+		return transport.QueryReply{Stale: true, Body: transport.Marshal(&room)}, nil
 	case transport.QueryDrops:
 		return readDrops(g, q)
 	}
@@ -255,5 +255,5 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 	if isScheduleQuery(q.Kind) {
 		return readSchedules(g, sh.scheduler, q)
 	}
-	return readQueues(g, q, polledQueues(ctx, sh))
+	return readQueues(g, q, sh.watches.Polled(ctx))
 }

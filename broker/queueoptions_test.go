@@ -13,10 +13,10 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-func TestOptionsReachTheLogOnlyInVersion3AndWithinLimits(t *testing.T) {
+func TestOptionsReachTheLogOnlyWithinLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
-		c := attached(t, p.b, 1) // through the follower, and before connections have numbers
+		c := attached(t, p.b, 1) // through the follower
 		c.create("q")
 		options := api.QueueOptions{Labels: []api.Label{{Name: "n", Value: "v"}}, DeadLetterTarget: "to"}
 		create := func(o api.QueueOptions) api.Code {
@@ -34,11 +34,6 @@ func TestOptionsReachTheLogOnlyInVersion3AndWithinLimits(t *testing.T) {
 			after, _ := p.g.counted()
 			require.Equal(t, before, after, "entries")
 		}
-		refused(api.CodeUnsupported, options)
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpQuery, transport.Query{Kind: transport.QueryLabels, Name: "q"}))
-
-		p.g.raise(command.VersionTakes)
-		refused(api.CodeUnsupported, api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 1}})
 		refused(api.CodeTooLarge, api.QueueOptions{Labels: []api.Label{{Name: "n", Value: strings.Repeat("v", api.MaxLabelBytes)}}})
 		require.Equal(t, api.CodeOK, create(options))
 		require.Equal(t, api.CodeOK, change(options))
@@ -51,10 +46,30 @@ func TestOptionsReachTheLogOnlyInVersion3AndWithinLimits(t *testing.T) {
 	})
 }
 
+// A node of 0.10.0 would drop the upper 16 bits, and a newer client would take the option for removed.
+func TestAChangeThatRemovesUnknownOptionsIsRefusedBeforeTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		p.g.raise(command.VersionCurrent)
+		c := attached(t, p.b, 1)
+		c.create("q")
+		synctest.Wait()
+		before, _ := p.g.counted()
+		change := api.OptionsChange{RemoveRules: api.RuleMaxReady | 1<<31}
+		require.Equal(t, api.CodeInvalid, c.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: c.header(), Queue: "q", Change: change}))
+		require.Equal(t, api.CodeInvalid, c.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: c.header(), Queue: "q", Change: api.QueueChange{Options: change}}))
+		after, _ := p.g.counted()
+		require.Equal(t, before, after, "entries")
+		_, text := change.Fault()
+		require.Contains(t, text, "unknown options (bits 0x80000000)")
+
+		c.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: c.header(), Queue: "q", Change: api.OptionsChange{RemoveRules: api.RuleMaxReady}})
+	})
+}
+
 func TestDeadLetterTargetIsHiddenFromAUserWithoutARightOnIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, access.User{Name: "u", Consume: []string{"q"}})
-		s.g.raise(command.VersionTakes)
 		s.root.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: s.root.header(), Queue: "q", Options: &api.QueueOptions{DeadLetterTarget: "secret"}})
 		var info transport.QueueReply
 		var list transport.QueueList
@@ -71,7 +86,6 @@ func TestDeadLetterTargetIsHiddenFromAUserWithoutARightOnIt(t *testing.T) {
 func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("manage:q", "manage:plain", "consume:shared"))
-		s.g.raise(command.VersionTakes)
 		s.root.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: s.root.header(), Queue: "q", Options: &api.QueueOptions{DeadLetterTarget: "shared"}})
 		s.root.create("plain")
 		u := s.attach(s.b, "u", 2)
@@ -92,10 +106,6 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 		change := func(c api.QueueChange) api.Code {
 			return u.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: u.header(), Queue: "q", Change: c})
 		}
-		require.Equal(t, api.CodeUnsupported, change(api.QueueChange{Named: api.SettingTTL}))
-		u = s.attach(s.b, "u", 3)
-
-		s.g.raise(command.VersionOf(api.RuleMinAge))
 		require.Equal(t, api.CodeDenied, change(api.QueueChange{Options: limit}))
 		require.Equal(t, api.CodeDenied, change(api.QueueChange{Settings: api.QueueSettings{TTLMs: 1, ExpiredDead: true}}))
 		require.Equal(t, api.CodeOK, change(api.QueueChange{Options: limit, Named: api.SettingOverflow}))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -31,9 +31,6 @@ func TestMemoryOfTheLeaderLimitsNewQueues(t *testing.T) {
 		p := newPair(t, func(o *Options) {
 			o.QueuesLimit = map[string]int64{"a": hundredQueues, "b": 10 * hundredQueues}[o.Node]
 		})
-		p.g.raise(command.VersionQueueShares - 1)
-		require.Zero(t, p.a.queueRoom(p.a.shards.main), "an older node could not read it")
-		p.g.raise(command.VersionQueueShares)
 		for i, node := range []*Broker{p.a, p.b} {
 			c := attached(t, node, byte(i+1))
 			require.InDelta(t, 94, c.leak("vhost.office.q"), 8)
@@ -60,8 +57,6 @@ func TestShardsOfANodeShareItsMemoryForQueues(t *testing.T) {
 		s := newSharded(t)
 		synctest.Wait()
 		s.nodes["b"].o.QueuesLimit = hundredQueues
-		s.groups[web].raise(command.VersionQueueShares)
-		s.groups[billing].raise(command.VersionQueueShares)
 		require.InDelta(t, 94, s.session("c", "", web, 1).leak("web.q"), 8)
 		time.Sleep(2 * sampleEvery)
 		require.InDelta(t, 5, s.session("c", "", billing, 2).leak("billing.q"), 2)

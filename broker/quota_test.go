@@ -11,14 +11,13 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // The consumers, gets and polls of AMQP and SQS are these three ways to receive.
 func TestAQuotaIsDeliveredAndNotExceededAcrossElections(t *testing.T) {
 	for way, wait := range map[string]time.Duration{"consumer": 0, "short polls": 0, "long polls": 20 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &takeStage{stage: newStage(t, command.VersionOf(api.RuleDispatchQuota))}
+			s := &takeStage{stage: newStage(t, command.VersionServed)}
 			var delivered, takes atomic.Int64
 			s.near, s.far = s.dial(s.a), s.dial(s.b, countingTakes(&takes))
 			_, err := s.near.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{Lease: time.Hour}, client.QueueOptions{DispatchQuota: client.PerMinute(12)})

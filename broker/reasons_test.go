@@ -16,6 +16,7 @@ func TestReasonsAreSentences(t *testing.T) {
 		{fsm.ExplainedCause{Kind: api.ExplainConsumersDetached, Count: 1}, "no consumer is connected: 1 detached consumer may reconnect"},
 		{fsm.ExplainedCause{Kind: api.ExplainConsumersDetached, Count: 2}, "no consumer is connected: 2 detached consumers may reconnect"},
 		{fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: 1, Of: 1, Held: 1}, "1 of 1 connected consumer at the prefetch limit, with 1 unsettled message"},
+		{fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: 2, Of: 2}, "2 of 2 connected consumers paused, or without link credit"},
 		{fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: 2, Of: 3, Held: 4}, "2 of 3 connected consumers at the prefetch limit, with 4 unsettled messages"},
 		{fsm.ExplainedCause{Kind: api.ExplainAloneWaits, Count: 1, Held: 2}, "1 message suspected of crashing a consumer must wait for an idle consumer: all hold messages, 2 in total"},
 		{fsm.ExplainedCause{Kind: api.ExplainAloneHeld, Count: 2}, "2 consumers cannot get other messages while processing one that is suspected of a crash"},
@@ -41,7 +42,7 @@ func TestReasonsAreSentences(t *testing.T) {
 		{fsm.ExplainedCause{Kind: api.ExplainTopicUnseen, Count: 2, Name: "t"}, "2 required subscriptions of topic t not checked, and may refuse messages as well"},
 		{fsm.ExplainedCause{Kind: api.ExplainParked, Count: 2, Name: "q.dlq"}, "2 dead messages waiting for room in q.dlq"},
 	} {
-		if got := reasonText(&c.why); got != c.text {
+		if got := new(wording).text(&c.why); got != c.text {
 			t.Errorf("%+v: %q, want %q", c.why, got, c.text)
 		}
 	}

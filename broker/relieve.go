@@ -68,7 +68,7 @@ type alarmsRequest struct {
 
 type alarmsReply struct {
 	Alarms   []string
-	Warnings []string // none from a node of an earlier build
+	Warnings []string
 }
 
 // watchHealth checks the writes of the logs, and moves leaderships away from this node while it
@@ -192,7 +192,7 @@ func successors(o *Options, group uint32) (nodes []string) {
 func (m *monitor) healthAt(ctx context.Context, rep *replica, node string) (h health, known bool) {
 	body, err := m.o.Peers.Request(ctx, node, requestAlarms, transport.Marshal(&alarmsRequest{Group: rep.id}))
 	if err != nil {
-		return refusing, false // it cannot be reached, or is of an earlier build
+		return refusing, false // it cannot be reached
 	}
 	var reply alarmsReply
 	if err := transport.Unmarshal(body, &reply); err != nil {

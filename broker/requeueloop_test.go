@@ -10,8 +10,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -41,6 +39,7 @@ func TestRequeueLoopIsNamedWhileItRuns(t *testing.T) {
 		"tiny delay":      {time.Second, client.WithDelay(time.Millisecond), limit},
 		"closed channel":  {time.Second, client.WithReason(client.ReasonShutdown), pause},
 		"abandoned":       {time.Second, abandon, backoff},
+		"released":        {time.Second, client.WithReason(client.Reason(api.ReasonReleased)), pause},
 		"backoff":         {time.Second, client.WithDelay(time.Second / 2), ""},
 		"never started":   {time.Second, client.WithReason(client.ReasonUnstarted), ""},
 		"hourly restarts": {30 * time.Minute, client.WithReason(client.ReasonShutdown), ""},
@@ -116,14 +115,26 @@ func TestMessagesPrefetchedBesideARetryAreNoLoop(t *testing.T) {
 }
 
 func TestOnlyAnAdministratorIsToldToEndALoopByPolicy(t *testing.T) {
-	rules, err := access.Compile(1, access.Document{Users: []access.User{userWith("look:q")}}.Encode())
-	require.NoError(t, err)
-	const before, set = "loop" + loopLine + "advice" + loopLine, "ferry policy set secret"
-	for user, want := range map[string]string{access.AdminUser: set, userWith("look:q").Name: "ferry queue update q --retry exponential"} {
-		x := transport.ExplainReply{Queue: "q", Reasons: []transport.ExplainReason{{Kind: api.ExplainRequeueLoop, Text: before + set}}}
-		newRights(rules, user).hideReasons(&x)
-		require.Equal(t, before+want, x.Reasons[0].Text)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &takeStage{stage: newStage(t, command.VersionCurrent)}
+		s.near, s.far = s.dial(s.a), s.dial(s.b)
+		s.declare("q", endlessRetries, declaredAs(declaredPlain, client.QueueOptions{}))
+		_, err := s.near.Publish(t.Context(), "q", client.Message{Body: []byte("poison")})
+		require.NoError(t, err)
+		for range 12 {
+			require.NoError(t, s.settle(s.far, s.take(s.far, client.TakeOptions{}, "poison")[0].Handle.Nack()))
+			time.Sleep(time.Second)
+		}
+		e, err := s.far.Explain(t.Context(), "q")
+		require.NoError(t, err)
+		loop := e.Reasons[0]
+		require.Regexp(t, "^ferry policy set ", loop.Remedy.Command)
+		require.Contains(t, loop.Text, loopLine+loop.Remedy.Text+loopLine+loop.Remedy.Command, "release 0.10.0 looks for these lines")
+
+		toUser := s.reasonsFor("nobody", "q")
+		require.Contains(t, toUser, loopLine+"ferry queue update q --retry exponential")
+		require.NotContains(t, toUser, "policy")
+	})
 }
 
 func TestLoopOfAClosedChannelNeedsAPauseAlthoughPrefetchedMessagesFail(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -38,7 +37,6 @@ type rightsScene struct {
 func newRightsScene(t *testing.T, u access.User) *rightsScene {
 	u.Publish, u.Consume = append(u.Publish, "own"), append(u.Consume, "own")
 	s := &rightsScene{secured: newSecured(t, u)}
-	s.g.raise(command.VersionTakes)
 	root := s.root
 	for _, name := range []string{"q", "g", "to", "own"} {
 		root.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: root.header(), Queue: name,
@@ -79,7 +77,6 @@ func amendRow(needs string, m transport.Amend) rightsRow {
 
 func optionsRow(needs string, c api.OptionsChange) rightsRow {
 	return rightsRow{transport.OpQueueOptions, needs, func(s *rightsScene) payload {
-		s.g.raise(command.VersionTakes)
 		return transport.QueueOptions{OpHeader: s.h(), Queue: "q", Change: c}
 	}}
 }
@@ -126,37 +123,28 @@ func rightsRows(t *testing.T) []rightsRow {
 		{transport.OpConsume, "consume:q", func(s scene) payload { return transport.Consume{OpHeader: s.h(), Queue: "q", Consumer: 2} }},
 		{transport.OpTake, "consume:q", func(s scene) payload { return transport.Take{OpHeader: s.h(), Queue: "q", Consumer: 2} }},
 		{transport.OpRoute, "publish:q publish:to publish:r", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
 			return transport.Route{OpHeader: s.h(), Count: 2, Records: slices.Concat(routedTo("", "", "q", ""), routedTo("r", "", "q", "to"))}
 		}},
 		{transport.OpCommit, "publish:q publish:to", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
 			return transport.Commit{OpHeader: s.h(), Publishes: []transport.CommitPublish{{Count: 1, Records: routedTo("", "", "q", "to")}}}
 		}},
 		{transport.OpQueueCreate, "manage:r", func(s scene) payload { return transport.QueueCreate{OpHeader: s.h(), Queue: "r"} }},
 		{transport.OpQueueCreate, "manage:r consume:r publish:to", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
 			return transport.QueueCreate{OpHeader: s.h(), Queue: "r", Options: &api.QueueOptions{DeadLetterTarget: "to"}}
 		}},
 		optionsRow("manage:q", api.OptionsChange{Set: api.QueueOptions{Labels: []api.Label{{Name: "n"}}}, RemoveTarget: true}),
 		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}}),
 		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "to"}}}}),
 		{transport.OpQueueChange, "manage:q consume:q publish:to", func(s scene) payload {
-			s.g.raise(command.VersionQueueChange)
 			return transport.QueueChange{OpHeader: s.h(), Queue: "q", Change: api.QueueChange{Options: api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}}}}
 		}},
 		{transport.OpQueueTouch, "any:q", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
 			return transport.QueueTouch{OpHeader: s.h(), Queue: "q"}
 		}},
 		{transport.OpQueueDelete, "admin", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
 			return transport.QueueDelete{OpHeader: s.h(), Queue: "q", Force: true}
 		}},
-		{transport.OpQuery, "any:q", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
-			return transport.Query{Kind: transport.QueryLabels, Name: "q"}
-		}},
+		queryRow("any:q", transport.QueryLabels, "q"),
 		{transport.OpQueueUpdate, "manage:q", func(s scene) payload {
 			return transport.QueueUpdate{OpHeader: s.h(), Queue: "q", Settings: api.QueueSettings{Fair: true}}
 		}},
@@ -186,10 +174,7 @@ func rightsRows(t *testing.T) []rightsRow {
 		amendRow("manage:q consume:q publish:q", transport.Amend{Queue: "q.dlq", Action: api.AmendMove}),
 		amendRow("manage:q consume:q publish:q publish:r", transport.Amend{Queue: "q", Action: api.AmendEdit, Record: edited}),
 
-		{transport.OpWatch, "consume:q", func(s scene) payload {
-			s.g.raise(command.VersionTakes)
-			return transport.Watch{Queue: "q", Want: 1}
-		}},
+		fixedRow(transport.OpWatch, "consume:q", transport.Watch{Queue: "q", Want: 1}),
 
 		queryRow("", "cluster", ""), queryRow("", "nodes", ""), queryRow("", "queues", ""), queryRow("", "topics", ""),
 		queryRow("", "consumers", ""), queryRow("", "connections", ""), queryRow("", "shards", ""), queryRow("", "identity", ""),
@@ -206,19 +191,15 @@ func rightsRows(t *testing.T) []rightsRow {
 
 		{transport.OpControl, "admin", func(s scene) payload { return s.change() }},
 		{transport.OpControl, "admin", func(s scene) payload {
-			s.g.raise(command.VersionCertificates)
 			return setCertificates("root", false)
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
-			s.g.raise(command.VersionExtras)
 			return s.passwords(t)
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
-			s.g.raise(access.VersionParts)
 			return transport.Control{Kind: transport.ControlSetUsers, Body: s.passwords(t).Body}
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
-			s.g.raise(command.VersionKeptRoutes)
 			return transport.Control{Kind: transport.ControlSetUsersKeepRoutes, Body: s.passwords(t).Body}
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
@@ -228,17 +209,9 @@ func rightsRows(t *testing.T) []rightsRow {
 		}},
 	}
 	rows = append(rows, exchangeRightsRows()...)
+	rows = append(rows, historyRightsRows()...)
 	rows = append(rows, scheduleRightsRows()...)
-	for _, x := range []struct{ needs, queue string }{{"", ""}, {"any:q", "q"}} {
-		rows = append(rows, rightsRow{op: transport.OpQuery, needs: x.needs, body: func(s scene) payload {
-			s.g.raise(command.VersionDrops)
-			return transport.Query{Kind: transport.QueryDrops, Name: x.queue}
-		}})
-	}
-	rows = append(rows, rightsRow{op: transport.OpQuery, body: func(s scene) payload {
-		s.g.raise(6)
-		return transport.Query{Kind: transport.QuerySummaries}
-	}})
+	rows = append(rows, queryRow("", transport.QueryDrops, ""), queryRow("any:q", transport.QueryDrops, "q"), queryRow("", transport.QuerySummaries, ""))
 	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
 		"create-shard", "delete-shard", "assign", "unassign", "set-replicas", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))
@@ -263,7 +236,7 @@ func userWith(rights ...string) access.User {
 func userWithout(right string) access.User {
 	var rights []string
 	for _, verb := range []string{"publish:", "consume:", "manage:", "look:"} {
-		for _, name := range []string{"q", "g", "to", "t", "r"} {
+		for _, name := range []string{"q", "g", "to", "t", "r", "q.history"} {
 			if right == "admin" {
 				name = access.All
 			}

@@ -31,7 +31,7 @@ func routedTo(replyTo, exchange string, keys ...string) []byte {
 
 // newRoutingStage returns a stage on which amq.fanout has the queues a and b, and amq.direct has a with the key k.
 func newRoutingStage(t *testing.T) (*stage, *client.Conn) {
-	s := newStage(t, command.VersionTakes)
+	s := newStage(t, command.VersionServed)
 	conn := s.dial(s.a)
 	for _, name := range []string{"a", "b"} {
 		require.NoError(t, conn.CreateQueue(t.Context(), name, client.QueueSettings{}))
@@ -192,18 +192,10 @@ func TestEachVerdictOfARouteReachesItsCaller(t *testing.T) {
 	})
 }
 
-func TestRouteNeedsMachineVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newSecured(t).root
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpRoute, transport.Route{OpHeader: c.header(), Count: 1, Records: routedTo("", "", "q")}))
-	})
-}
-
 func TestExplainAndTraceShowBindingsToThoseWhoMaySeeThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		binder := access.User{Name: "binder", Consume: []string{"amq.>"}, Manage: []string{"amq.topic", "q"}, Publish: []string{"amq.topic", "q"}}
 		s := newSecured(t, binder, access.User{Name: "guest", Look: []string{"q"}}, access.User{Name: "sender", Publish: []string{"amq.fanout"}})
-		s.g.raise(command.VersionTakes)
 		root, owner := s.root, s.attach(s.b, "binder", 2)
 		root.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: root.header(), Queue: "q", Settings: api.QueueSettings{MaxMessages: 1}})
 		root.ok(transport.OpBind, transport.Bind{OpHeader: root.header(), Binding: api.Binding{Source: "amq.topic", Destination: "q", Key: "a.#"}})
@@ -237,7 +229,8 @@ func TestExplainAndTraceShowBindingsToThoseWhoMaySeeThem(t *testing.T) {
 
 		rules := s.b.rules.applied.Load().Rules
 		for user, want := range map[string]string{"guest": "through exchange (hidden)", "root": `through exchange amq.fanout with key "k"`} {
-			trace := transport.TraceReply{Events: []transport.TraceEvent{{Queue: "q", Kind: api.TracePublished, Detail: `through exchange amq.fanout with key "k"`}}}
+			trace := transport.TraceReply{Events: []transport.TraceEvent{{Queue: "q", Kind: api.TracePublished, Exchange: "amq.fanout", RoutingKey: "k",
+				Detail: `through exchange amq.fanout with key "k"`}}}
 			newRights(rules, user).hideEvents(&trace)
 			require.Equal(t, want, trace.Events[0].Detail)
 		}

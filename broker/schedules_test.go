@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -81,9 +80,6 @@ func TestSchedulesThatNoShardAcceptsDoNotReachTheLog(t *testing.T) {
 			require.Contains(t, c.wantCode(c.send(transport.OpSchedule, c.onSchedule(api.ScheduleSet, x)), want).Detail, text)
 			require.Equal(t, before, s.hash())
 		}
-		refused(api.CodeUnsupported, "machine version 3", func(*api.Schedule) {})
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpQuery, transport.Query{Kind: transport.QuerySchedules}))
-		s.g.raise(command.VersionTakes)
 		refused(api.CodeInvalid, "longer than", func(x *api.Schedule) { x.Name = strings.Repeat("x", 197) })
 		refused(api.CodeInvalid, "cron expression", func(x *api.Schedule) { x.Timing.Cron = "61 * * * *" })
 		refused(api.CodeInvalid, "Europe/Nowhere", func(x *api.Schedule) { x.Timing.Zone = "Europe/Nowhere" })
@@ -101,7 +97,6 @@ func TestARunByHandCountsAgainstThePublishRate(t *testing.T) {
 		user := userWith("manage:q", "publish:q")
 		user.PublishRate = 1
 		s := newSecured(t, user)
-		s.g.raise(command.VersionTakes)
 		s.root.create("q")
 		u, x := s.attach(s.b, "u", 2), pausedSchedule("q", "a", 1)
 		u.ok(transport.OpSchedule, u.onSchedule(api.ScheduleCreate, x))
@@ -115,7 +110,6 @@ func TestARunByHandCountsAgainstThePublishRate(t *testing.T) {
 func TestOnlyUsersWhoCouldReadOrManageItSeeTheMessageOfASchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("consume:c", "look:l", "manage:m", "publish:p"), access.User{Name: "watcher", Look: []string{access.All}})
-		s.g.raise(command.VersionTakes)
 		for _, queue := range []string{"c", "l", "m", "p", "secret"} {
 			s.root.create(queue)
 			s.root.ok(transport.OpSchedule, s.root.onSchedule(api.ScheduleCreate, pausedSchedule(queue, "a", 1)))

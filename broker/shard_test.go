@@ -30,7 +30,7 @@ func TestNodeWithoutReplicasServesEveryShard(t *testing.T) {
 		for group, queue := range []string{"q", "billing.q", "web.q"} {
 			c := s.session("c", "", uint32(group), 1)
 			c.create(queue)
-			require.True(t, c.wantCode(c.publish(queue, "m"), api.CodeOK).Chains, "a layout implies the machine version")
+			require.True(t, c.wantCode(c.publish(queue, "m"), api.CodeOK).Chains)
 			c.consume(queue, 1)
 			require.EqualValues(t, group, c.delivery().Group)
 			require.NotZero(t, s.nodes["c"].shards.get(uint32(group)).handles()[0].Connection())
@@ -294,7 +294,7 @@ func TestConnectionWithoutALocalReplicaIsListedAndClosed(t *testing.T) {
 	})
 }
 
-func TestClientThatDoesNotRouteWorksInItsHome(t *testing.T) {
+func TestClientThatDoesNotRouteWorksInMain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharded(t, userWith("admin"))
 		fill(s, "root")
@@ -304,29 +304,30 @@ func TestClientThatDoesNotRouteWorksInItsHome(t *testing.T) {
 		before.attach(2, 1)
 		other, _ := s.dial("c", "root", false)
 		routing, _ := s.dial("c", "u", true)
-		s.edit(func(l *layout.Layout) { l.Homes = map[string]uint32{"u": billing} })
-		before.wantError(api.CodeSessionExpired)
+		s.edit(func(l *layout.Layout) { l.Assign([]route.Assignment{{Pattern: "tax", Groups: []uint32{billing}}}) })
+		before.ok(transport.OpPing, nil)
 		other.ok(transport.OpPing, nil)
 		require.Empty(t, other.early, "it would not understand OpLayout")
 		routing.ok(transport.OpPing, nil)
 
 		c, ok := s.dial("a", "u", false)
-		require.Equal(t, []transport.GroupInfo{{Group: billing, Leader: "b", LeaderAddr: "b:7700", Term: 1}}, ok.Groups)
-		require.Equal(t, api.CodeSessionExpired, c.outcome(transport.OpAttach, transport.Attach{Handle: 1, Session: sessionID(2), Epoch: 2}))
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpAttach, transport.Attach{Handle: 1, Session: sessionID(2), Resume: true}))
+		require.Len(t, ok.Groups, 1)
+		require.EqualValues(t, route.Main, ok.Groups[0].Group)
+		require.Equal(t, api.CodeSessionExpired, c.outcome(transport.OpAttach, transport.Attach{Group: billing, Handle: 1, Session: sessionID(2), Epoch: 2}))
+		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpAttach, transport.Attach{Group: billing, Handle: 1, Session: sessionID(2), Resume: true}))
 
 		browse := func(queue string) transport.Query {
-			return transport.Query{Kind: transport.QueryBrowse, Group: billing, Body: transport.BrowseQuery{Queue: queue}.AppendTo(nil)}
+			return transport.Query{Kind: transport.QueryBrowse, Body: transport.BrowseQuery{Queue: queue}.AppendTo(nil)}
 		}
-		c.ok(transport.OpQuery, browse("billing.a"))
+		c.ok(transport.OpQuery, browse("a"))
 		require.Contains(t, c.refusal(transport.OpQuery, browse("web.a")).Message, "queue web.a is in shard web")
 		trace := transport.Query{Kind: transport.QueryTrace, Group: web, Body: transport.TraceQuery{Index: 1}.AppendTo(nil)}
 		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpQuery, trace))
 		routing.ok(transport.OpQuery, trace)
-		c.ok(transport.OpQuery, transport.Query{Kind: transport.QueryQueue, Group: billing, Name: "web.a"})
+		c.ok(transport.OpQuery, transport.Query{Kind: transport.QueryQueue, Name: "web.a"})
 
 		var list transport.ConsumerList
-		c.ask(transport.Query{Kind: transport.QueryConsumers, Group: billing, Limit: 1}, &list)
+		c.ask(transport.Query{Kind: transport.QueryConsumers, Limit: 1}, &list)
 		require.Len(t, list.Consumers, 12, "it could not ask for a second page")
 		c.ask(transport.Query{Kind: transport.QueryConsumers, Name: "billing.a", After: fmt.Sprint(list.Consumers[6].ID)}, &list)
 		require.Len(t, list.Consumers, 1)
@@ -338,7 +339,7 @@ func TestClientThatDoesNotRouteWorksInItsHome(t *testing.T) {
 		}
 		require.Contains(t, c.refusal(transport.OpQuery, transport.Query{Kind: transport.QueryConsumers}).Message, "name a queue")
 
-		c.ok(transport.OpControl, transport.Control{Kind: transport.ControlBackup, Group: billing})
+		c.ok(transport.OpControl, transport.Control{Kind: transport.ControlBackup})
 		routing.ok(transport.OpControl, transport.Control{Kind: controlTransfer, Group: billing})
 		require.Equal(t, []uint32{route.Main, billing}, []uint32{s.admin.controls[0].Group, s.admin.controls[1].Group})
 	})
@@ -355,7 +356,6 @@ func TestLayoutIsFilteredByRightsAndNeedsNoLeader(t *testing.T) {
 		s := newSharded(t, userWith("publish:*.eu"))
 		c, _ := s.dial("c", "u", true)
 		s.editInMain(func(l *layout.Layout) {
-			l.Homes = map[string]uint32{"u": web, "root": web}
 			for _, pattern := range []string{"tax.eu", "tax.us", "tax.eu.>"} {
 				l.Assign([]route.Assignment{{Pattern: pattern, Groups: []uint32{web}}})
 			}
@@ -370,10 +370,8 @@ func TestLayoutIsFilteredByRightsAndNeedsNoLeader(t *testing.T) {
 			patterns = append(patterns, a.Pattern)
 		}
 		require.Equal(t, []string{"billing.>", "tax.eu", "web.>"}, patterns)
-		require.Equal(t, []string{"u"}, list.Shards[web].Users)
 		root, _ := s.dial("c", "root", true)
 		require.Len(t, root.shards(0).Routes, 5)
-		require.Len(t, root.shards(0).Shards[web].Users, 2)
 	})
 }
 
@@ -560,21 +558,5 @@ func TestShardWithoutAReplicaHasOnlyTheMetricsOfForwarding(t *testing.T) {
 			}
 		}
 		require.Equal(t, []string{"ferry_broker_sessions[group=2]", "ferry_broker_submit_queue_bytes[group=2]", "ferry_shard_info[durability=disk group=2 shard=web]"}, ofWeb)
-	})
-}
-
-// A node of an older build could not decode the command.
-func TestDurabilityDoesNotReachAnOlderLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := newLeading(t, "a")
-		g.raise(command.VersionUsers)
-		c := attached(t, startBroker(t, "a", g, nil), 1)
-		before, _ := g.counted()
-		const memory = api.DurabilityMemory
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpQueueCreate, transport.QueueCreate{OpHeader: c.header(), Queue: "q", Durability: memory}))
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpTopicCreate, transport.TopicCreate{OpHeader: c.header(), Topic: "t", Durability: memory}))
-		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpSubscribe, transport.Subscribe{OpHeader: c.header(), Topic: "t", Queue: "q", Durability: memory}))
-		after, _ := g.counted()
-		require.Equal(t, before, after)
 	})
 }

@@ -93,7 +93,7 @@ func TestRoutesAreFilteredByTheUsersThatCameWithTheLayout(t *testing.T) {
 		c, _ := s.dial("c", "u", true)
 		s.users.User("u").Look = []string{"web.a"}
 		s.applyUsers(s.groups[route.Main])
-		s.editInMain(func(l *layout.Layout) { l.Homes = map[string]uint32{"root": web} })
+		s.editInMain(func(*layout.Layout) {})
 		require.Len(t, c.shards(2).Routes, 1)
 	})
 }

@@ -117,8 +117,11 @@ func TestStreamFollowsItsCredit(t *testing.T) {
 		got := x.after(time.Second)
 		require.Len(t, got, 3)
 		require.Equal(t, 1, got[0].Size())
+		s.g.raise(command.VersionCurrent)
 		_, err := s.far.Stream(t.Context(), "q", client.StreamOptions{Credit: 2}, func([]*client.Delivery) {}, nil)
 		require.ErrorIs(t, err, client.ErrTooMany)
+		require.ErrorContains(t, err, "a prefetch of 65535 together, and 2 more exceed the limit of 65536")
+		require.NotContains(t, err.Error(), "too many sessions")
 		require.ErrorIs(t, x.SetCredit(t.Context(), client.MaxStreamCredit+1, 0), client.ErrInvalid)
 
 		require.NoError(t, x.SetCredit(t.Context(), 2, 0))
@@ -256,14 +259,14 @@ func TestFixedSessionWaitsForAnAlarmAndReportsIt(t *testing.T) {
 		time.Sleep(2 * sampleEvery)
 		require.NoError(t, conn.PublishAsync(t.Context(), "q", client.Message{}, func(_ client.Receipt, err error) { published <- err }))
 		require.Contains(t, nextOf(t, reasons), "disk")
-		require.Equal(t, api.CauseDisk, conn.BlockedBy("q"))
+		require.Equal(t, api.CauseDisk, conn.Internal().BlockedBy("q"))
 		time.Sleep(2 * time.Minute)
 		require.Empty(t, reasons)
 		require.Empty(t, published)
 		s.diskFull.Store(false)
 		require.NoError(t, nextOf(t, published))
 		require.Empty(t, nextOf(t, reasons))
-		require.Equal(t, api.CauseNone, conn.BlockedBy("q"))
+		require.Equal(t, api.CauseNone, conn.Internal().BlockedBy("q"))
 	})
 }
 
@@ -290,7 +293,7 @@ func TestPrefetchChangesWithoutASecondConsumer(t *testing.T) {
 	})
 }
 
-func TestSessionHas1024ConsumersFromVersion3On(t *testing.T) {
+func TestSessionHas1024Consumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTakeStage(t, retryAtOnce)
 		require.NoError(t, s.near.CreateQueue(t.Context(), "other", retryAtOnce))
@@ -305,13 +308,5 @@ func TestSessionHas1024ConsumersFromVersion3On(t *testing.T) {
 		require.Equal(t, make([]error, len(errs)), errs)
 		_, err := s.near.Stream(t.Context(), "other", client.StreamOptions{}, func([]*client.Delivery) {}, nil)
 		require.ErrorIs(t, err, client.ErrTooMany)
-	})
-}
-
-func TestStreamNeedsVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, command.VersionUsers)
-		_, err := s.dial(s.a).Stream(t.Context(), "q", client.StreamOptions{}, func([]*client.Delivery) {}, nil)
-		require.ErrorIs(t, err, client.ErrUnsupported)
 	})
 }

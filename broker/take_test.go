@@ -26,7 +26,7 @@ type takeStage struct {
 }
 
 func newTakeStage(t *testing.T, settings client.QueueSettings, bodies ...string) *takeStage {
-	s := &takeStage{stage: newStage(t, command.VersionTakes)}
+	s := &takeStage{stage: newStage(t, command.VersionServed)}
 	s.near, s.far = s.dial(s.a), s.dial(s.b)
 	require.NoError(t, s.near.CreateQueue(t.Context(), "q", settings))
 	for _, body := range bodies {
@@ -151,14 +151,6 @@ func TestTakeWhoseCallerHasLeftGivesItsMessagesBack(t *testing.T) {
 	})
 }
 
-func TestTakeNeedsMachineVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, command.VersionUsers)
-		_, err := s.dial(s.b).Take(t.Context(), "q", client.TakeOptions{})
-		require.ErrorIs(t, err, client.ErrUnsupported)
-	})
-}
-
 // No lease runs out here, so a message whose take was lost or carried out twice would never be acked.
 func TestTakesOfManyCallersLoseNoLeaseInFaults(t *testing.T) {
 	for seed := range uint64(5) {
@@ -239,14 +231,5 @@ func TestDeniedSettleOfATakenLeaseIsAudited(t *testing.T) {
 		r := s.user.result(s.user.settle(api.ActionAck, s.leased, s.root.delivery()))
 		require.Equal(t, []api.Verdict{{}, {Code: api.CodeDenied}}, r.Items)
 		require.Len(t, s.audited("user=u", "op=settle", "outcome=denied"), 1)
-	})
-}
-
-func TestNodeProposesNoTakeBelowMachineVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSecured(t)
-		before := s.hash()
-		require.Equal(t, api.CodeUnsupported, s.root.outcome(transport.OpTake, transport.Take{OpHeader: s.root.header(), Queue: "q"}))
-		require.Equal(t, before, s.hash())
 	})
 }

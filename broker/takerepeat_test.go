@@ -11,17 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
-
-// newRepeatStage raises the machine version after its clients have connected, as an upgrade does.
-func newRepeatStage(t *testing.T, bodies ...string) *takeStage {
-	s := newTakeStage(t, client.QueueSettings{}, bodies...)
-	s.g.raise(command.VersionRepeatedTakes)
-	return s
-}
 
 func handlesOf(taken []client.Taken) (all []client.Handle) {
 	for _, m := range taken {
@@ -32,7 +24,7 @@ func handlesOf(taken []client.Taken) (all []client.Handle) {
 
 func TestTakeIsRepeatedAtAnotherNodeAfterAChangeOfLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newRepeatStage(t, "a", "b")
+		s := newTakeStage(t, client.QueueSettings{}, "a", "b")
 		o := client.TakeOptions{Max: 10, Lease: time.Minute, AttemptID: "x"}
 		first := s.take(s.near, o, "a", "b")
 		require.NoError(t, s.near.Close())
@@ -56,7 +48,7 @@ func TestTakeIsRepeatedAtAnotherNodeAfterAChangeOfLeader(t *testing.T) {
 
 func TestRepeatedTakesGetTheSameHandlesInFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newRepeatStage(t)
+		s := newTakeStage(t, client.QueueSettings{})
 		s.publish(200)
 		r := rand.New(rand.NewPCG(1, 1))
 		for i := range 100 {
@@ -80,7 +72,7 @@ func TestRepeatedTakesGetTheSameHandlesInFaults(t *testing.T) {
 
 func TestAbandonedTakeGivesBackOnlyWhatNoRepeatHasGot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newRepeatStage(t, "a")
+		s := newTakeStage(t, client.QueueSettings{}, "a")
 		o := client.TakeOptions{Lease: time.Hour, AttemptID: "x", NoWatch: true}
 		abandon := func() {
 			synctest.Wait() // the next entry now takes the whole commitTime
@@ -104,17 +96,61 @@ func TestAbandonedTakeGivesBackOnlyWhatNoRepeatHasGot(t *testing.T) {
 
 func TestWaitingRepeatFindsATakeThatWaitedBeforeIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newRepeatStage(t)
+		s := newTakeStage(t, client.QueueSettings{})
 		p := s.poll(2, client.TakeOptions{Wait: 20 * time.Second, Lease: time.Hour, AttemptID: "x"}, s.near, s.far)
 		s.publish(1)
+		sent := time.Now()
 		p.Wait()
 		require.EqualValues(t, 2, p.messages.Load())
+		require.Less(t, time.Since(sent), 2*time.Second, "it must not wait to its end")
 	})
+}
+
+func TestATakeWakesOnlyThePollsWithItsAttemptID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTakeStage(t, client.QueueSettings{})
+		o := client.TakeOptions{Wait: 20 * time.Second, Lease: time.Hour, AttemptID: "x"}
+		repeats := s.poll(3, o, s.far)
+		o.AttemptID = "y"
+		others := s.poll(2, o, s.near, s.far)
+		time.Sleep(5 * time.Second)
+		s.publish(1)
+		sent := time.Now()
+		repeats.Wait()
+		require.EqualValues(t, 3, repeats.messages.Load())
+		require.Less(t, time.Since(sent), 2*time.Second)
+		entries, _ := s.g.counted()
+		others.Wait()
+		after, _ := s.g.counted()
+		require.Equal(t, []int{0, entries}, []int{int(others.messages.Load()), after})
+	})
+}
+
+func TestADoorThatStopsEndsItsWaitsButFinishesItsTakes(t *testing.T) {
+	for name, o := range map[string]client.TakeOptions{
+		"with an attempt ID": {Wait: time.Minute, AttemptID: "x"},
+		"collecting":         {Wait: time.Minute, Max: 2, Collect: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, stop := newTakeStage(t, client.QueueSettings{}, "a"), make(chan struct{})
+				began := time.Now()
+				time.AfterFunc(commitTime/2, func() { close(stop) }) // the take is on its way
+				taken, err := s.far.Internal().TakeUntil(t.Context(), stop, "q", o)
+				require.NoError(t, err)
+				require.Len(t, taken, 1)
+				taken, err = s.far.Internal().TakeUntil(t.Context(), stop, "q", client.TakeOptions{Wait: time.Minute, AttemptID: "y"})
+				require.NoError(t, err)
+				require.Empty(t, taken)
+				require.Less(t, time.Since(began), time.Second)
+			})
+		})
+	}
 }
 
 func TestIdlePollsWithAnAttemptIDWriteNoEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newRepeatStage(t)
+		s := newTakeStage(t, client.QueueSettings{})
 		began := time.Now()
 		entries, ticks := s.g.counted()
 		p := s.poll(10_000, client.TakeOptions{Wait: 3 * time.Second, AttemptID: "x"}, s.near, s.far)
@@ -126,22 +162,9 @@ func TestIdlePollsWithAnAttemptIDWriteNoEntry(t *testing.T) {
 	})
 }
 
-func TestAttemptIDIsIgnoredBelowMachineVersion10(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newTakeStage(t, client.QueueSettings{}, "a", "b")
-		s.g.raise(command.VersionRepeatedTakes - 1)
-		o := client.TakeOptions{AttemptID: "x"}
-		s.take(s.far, o, "a")
-		h := s.take(s.far, o, "b")[0].Handle
-		s.take(s.far, o)
-		require.NoError(t, s.settle(s.far, h.Return()))
-	})
-}
-
 func TestWatchFindsNoAttemptIDOfAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newRightsScene(t, userWith("consume:q"))
-		s.g.raise(command.VersionRepeatedTakes)
 		s.root.ok(transport.OpTake, transport.Take{OpHeader: s.root.header(), Queue: "q", Consumer: 9, MaxMessages: 100, QueueLease: true, AttemptID: "x"})
 		m := transport.Watch{Queue: "q", Want: 1, AttemptID: "x", User: "root"}
 		ask := func(c *testClient) sentWatch { return sentWatch{c, c.send(transport.OpWatch, m)} }

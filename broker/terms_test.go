@@ -3,20 +3,16 @@ package broker
 import (
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A chained publish reaches the log only when every replica can read it. A client that is
-// connected when the version is raised learns of it.
-func TestChainsFollowTheMachineVersion(t *testing.T) {
+// The client of 0.10.0 chains its publishes only after a result has allowed that.
+func TestResultsAllowChains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newLeading(t, "a")
-		g.raise(2)
-		c := attached(t, startBroker(t, "a", g, nil), 1)
+		c := attached(t, startBroker(t, "a", newLeading(t, "a"), nil), 1)
 		defer c.close()
 		c.create("q")
 		chained := func(stop api.Stop, ordered bool, want api.Code) transport.Result {
@@ -25,11 +21,6 @@ func TestChainsFollowTheMachineVersion(t *testing.T) {
 			p.Stop, p.Ordered = stop, ordered
 			return c.wantCode(c.send(transport.OpPublish, p), want)
 		}
-		if r := chained(api.StopBusy, false, api.CodeBusy); r.Index != 0 || r.Chains {
-			t.Fatalf("in version 2: %+v", r)
-		}
-		g.raise(3)
-		time.Sleep(time.Duration(chainsRecheck))
 		for name, r := range map[string]transport.Result{
 			"publish": c.wantCode(c.publish("q", "m"), api.CodeOK),
 			"commit":  c.wantCode(c.commit(nil, "q", "m"), api.CodeOK),

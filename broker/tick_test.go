@@ -46,25 +46,18 @@ func TestRetryIsOnTime(t *testing.T) {
 	})
 }
 
-// TestDelayIsOnTime: a delayed message is delivered on time by the wall clock, which
-// machine version 1 uses for delays.
-func TestDelayIsOnTime(t *testing.T) {
+// Machine version 1 has stored delays by the wall clock.
+func TestDelayOfTheFirstVersionIsOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newLeading(t, "a")
-		b := startBroker(t, "a", g, nil)
-		c := attached(t, b, 1)
-		c.create("q")
+		old, began := newOldData(t, command.VersionFirst), time.Now()
+		old.create("q", api.QueueSettings{}, api.QueueOptions{})
+		later := appendRecord(nil, &record.Message{DelayMillis: uint64(time.Hour.Milliseconds()), Body: []byte("later")})
+		old.apply(&command.Publish{OpHeader: old.header(), Queue: "q", Count: 1, Records: later})
+		g := old.upgrade()
+		c := attached(t, startBroker(t, "a", g, nil), 1)
 		c.consume("q", 1)
-		r, err := record.Append(nil, &record.Message{DelayMillis: uint64(time.Hour.Milliseconds()), Body: []byte("later")})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, before := g.counted()
-		began := time.Now()
-		c.wantCode(c.send(transport.OpPublish, transport.Publish{
-			OpHeader: c.header(), Queue: "q", Count: 1, Records: wire.AppendBytes(nil, r),
-		}), api.CodeOK)
 		synctest.Wait()
+		_, before := g.counted()
 		time.Sleep(time.Hour - testWait/2)
 		if _, after := g.counted(); after != before {
 			t.Fatalf("%d entries before anything is due", after-before)
@@ -85,7 +78,6 @@ func TestDelayIsOnTime(t *testing.T) {
 func TestDelayIsOnTimeWithoutTheWallClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newLeading(t, "a")
-		g.raise(command.VersionSteadyTimes)
 		b := startBroker(t, "a", g, nil)
 		c := attached(t, b, 1)
 		c.create("q")

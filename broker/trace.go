@@ -21,9 +21,8 @@ import (
 //   - "timeline" also searches by the ID that the sender gave a message, in all shards, and names the
 //     clients.
 //
-// "timeline" is a kind of its own, because an older node would pass new fields of "trace" on without checking
-// the right consume. For a timeline, the node with the events filters them by the user's rights, so that
-// hidden events neither use up the reply nor show in its limits.
+// For a timeline, the node with the events filters them by the user's rights, so that hidden events neither use up
+// the reply nor show in its limits.
 
 // searchesSenderID reports whether a query is for a timeline by a sender's ID. That ID is content of a message,
 // so such a search needs more rights and is audited.
@@ -75,8 +74,7 @@ func (qs *queries) timeline(ctx context.Context, r rights, x routedQuery) (reply
 }
 
 // shardTimeline gets the timeline of one shard. hasID says that the message ID of the query is of this shard.
-// If so, it falls back to the trace of that ID when a timeline is not possible: the user's rights may be
-// outdated, or the node that answers has an older build.
+// If so, it falls back to the trace of that ID while the user's rights may be outdated.
 func (qs *queries) shardTimeline(ctx context.Context, r rights, x routedQuery, sh *shard, hasID bool, into *transport.TraceReply) (unapplied uint64, _ error) {
 	// With several shards, a silent one must not use up the time of the whole query.
 	if x.merged {
@@ -94,19 +92,10 @@ func (qs *queries) shardTimeline(ctx context.Context, r rights, x routedQuery, s
 		return qs.singleTrace(ctx, r, x, into, "without a leader, only this one message ID is traced")
 	}
 	reply, err := qs.ask(ctx, &x, sh)
-	// A body that cannot be decoded is no timeline, so the node that has answered does not know this query.
-	if err != nil || into.Decode(reply.Body) == nil {
-		return reply.Unapplied, err
+	if err != nil {
+		return 0, err
 	}
-	node := "a node of shard " + x.layout.NameOf(sh.id) // it has answered with a list of queues
-	if leader, err := sh.leader(); err == nil && !x.Stale {
-		node = "node " + leader
-	}
-	older := transport.Errorf(api.CodeUnsupported, "%s %s", node, transport.NoTimelines)
-	if !hasID {
-		return 0, older
-	}
-	return qs.singleTrace(ctx, r, x, into, older.Message)
+	return reply.Unapplied, into.Decode(reply.Body)
 }
 
 // singleTrace answers a query for a timeline with the trace of its message ID, and says why.
@@ -184,7 +173,10 @@ func (r rights) hideDetail(e *transport.TraceEvent) {
 	case api.TraceMoved:
 		e.Detail = r.shown(e.Detail)
 	case api.TracePublished:
-		e.Detail = hideExchange(r, e.Detail)
+		if r.hides(e.Exchange) || (e.Exchange == "" && e.Detail != "") { // a node of 0.10.0 sends only the sentence
+			e.Exchange, e.RoutingKey = hiddenName, ""
+			e.Detail = transport.RouteText(e.Exchange, e.RoutingKey)
+		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -31,7 +30,6 @@ func TestOnlyAnAdministratorSetsTheUserIDOfAnotherUser(t *testing.T) {
 		for _, id := range []string{"", "u", "root", "guest"} {
 			synctest.Test(t, func(t *testing.T) {
 				s := newRightsScene(t, userWith(rights...))
-				s.g.raise(command.VersionTakes)
 				send := func(op transport.Op, m payload) {
 					t.Helper()
 					code := s.user.outcome(op, m)

@@ -91,7 +91,7 @@ func (qs *queries) clientsOf(ctx context.Context, sh *shard, actors []trace.Acto
 	return found
 }
 
-// uses joins the uses of the shards. It leaves out a shard that does not answer, or has an older build.
+// uses joins the uses of the shards. It leaves out a shard that does not answer.
 func (qs *queries) uses(ctx context.Context, x routedQuery) (transport.QueryReply, error) {
 	x.Stale = true // any replica may answer, so no leader is needed
 	parts := inParallel(x.shards, func(sh *shard) (l transport.UseList) {

@@ -10,8 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -31,7 +30,6 @@ func onBothNodes(t *testing.T, test func(t *testing.T, w *watching)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newPair(t)
-				p.g.raise(command.VersionTakes)
 				w := &watching{pair: p, t: t, publisher: attached(t, p.a, 1), node: p.a}
 				w.publisher.create("q")
 				if name == "follower" {
@@ -242,18 +240,9 @@ func TestWatchFindsTheLeaderOfItsShard(t *testing.T) {
 	})
 }
 
-func TestWatchNeedsMachineVersion3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPair(t)
-		p.g.raise(command.VersionUsers)
-		require.Equal(t, api.CodeUnsupported, attached(t, p.b, 1).watch("q", 1, 0).refusal())
-	})
-}
-
 func TestWatchEndsWithItsRight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("consume:q", "consume:r"))
-		s.g.raise(command.VersionTakes)
 		s.root.create("q")
 		s.root.create("r")
 		c := s.greet(s.b, "u")
@@ -270,7 +259,6 @@ func TestWatchEndsWithItsRight(t *testing.T) {
 func TestWatchEndsWithItsUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith("consume:q"))
-		s.g.raise(command.VersionTakes)
 		s.root.create("q")
 		c := s.greet(s.b, "u")
 		c.nextOp(transport.OpHelloOK)

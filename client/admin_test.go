@@ -60,7 +60,7 @@ func TestQueuesAndClusterInfo(t *testing.T) {
 		if c.view().sessions != 0 {
 			t.Error("reads made a session")
 		}
-		if err := conn.TransferLeader(ctx, "n2"); err != nil {
+		if err := conn.TransferShardLeader(ctx, api.MainShard, "n2"); err != nil {
 			t.Error(err)
 		}
 		if err := conn.CreateQueue(ctx, "q", QueueSettings{Lease: time.Minute}); err != nil {
@@ -93,7 +93,7 @@ func TestQueuesAndClusterInfo(t *testing.T) {
 		// A change whose answer is lost is not repeated.
 		c.setHook(func(fc *fakeConn, f transport.Frame) bool { return f.Op == transport.OpControl })
 		lost := make(chan error, 1)
-		go func() { lost <- conn.TransferLeader(ctx, "n2") }()
+		go func() { lost <- conn.TransferShardLeader(ctx, api.MainShard, "n2") }()
 		synctest.Wait()
 		c.cut("")
 		if err := <-lost; !errors.Is(err, ErrUnknownOutcome) {
@@ -131,18 +131,6 @@ func TestRemovalIsRepeatedWithTheServerID(t *testing.T) {
 		remove := [2]string{"remove", "n3-00000001"}
 		if want := [][2]string{{"find-server", "n3"}, remove, remove}; !slices.Equal(asked, want) {
 			t.Errorf("asked %+v", asked)
-		}
-		// A leader of an older build cannot find a server by its name.
-		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			var q transport.Control
-			if f.Op != transport.OpControl || q.Decode(f.Payload) != nil || q.Kind != "find-server" {
-				return false
-			}
-			fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnsupported, "control %q", q.Kind))
-			return true
-		})
-		if id, err := conn.RemoveServer(t.Context(), "n3"); err != nil || id != "" {
-			t.Errorf("by an older leader: %q, %v", id, err)
 		}
 		// A removal without an answer has an unknown outcome.
 		c.setHook(func(fc *fakeConn, f transport.Frame) bool {

@@ -19,7 +19,6 @@ func aheadTest(t *testing.T, name string, first firstFrames, test func(*testing.
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCluster(t, "n1")
-			c.machineVersion = versionKnown
 			conn := c.connect(WithFixedSession(nil))
 			defer conn.Close()
 			c.setHook(func(fc *fakeConn, attach transport.Frame) bool {
@@ -137,20 +136,17 @@ func TestEndWaitsForASessionWhoseFirstOperationIsUnknown(t *testing.T) {
 
 func TestSomeFirstOperationsWaitForTheAttach(t *testing.T) {
 	for name, x := range map[string]struct {
-		version     uint16
 		expiry      time.Duration
 		bytes       int
 		unconfirmed bool
 	}{
-		"older cluster": {version: 7},
-		"short expiry":  {version: versionKnown, expiry: time.Second},
-		"large":         {version: versionKnown, bytes: 1 << 19},
-		"unconfirmed":   {version: versionKnown, unconfirmed: true},
+		"short expiry": {expiry: time.Second},
+		"large":        {bytes: 1 << 19},
+		"unconfirmed":  {unconfirmed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCluster(t, "n1")
-				c.machineVersion = x.version
 				c.setHook(func(_ *fakeConn, f transport.Frame) bool { return f.Op == transport.OpAttach })
 				conn := c.connect(WithFixedSession(nil), WithSessionExpiry(x.expiry))
 				defer conn.Close()
@@ -167,4 +163,34 @@ func TestSomeFirstOperationsWaitForTheAttach(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Otherwise the whole burst would be written to the log behind the refused message, and then written again.
+func TestABurstBehindARefusedFirstMessageIsSentOnce(t *testing.T) {
+	const burst = 10 * batchMessages
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		var sent atomic.Uint32
+		c.setVerdict(func(transport.Op, []byte) *transport.Result {
+			c.verdict = nil
+			return &transport.Result{Code: api.CodeBusy, Cause: api.CauseMessages}
+		})
+		c.setHook(func(_ *fakeConn, f transport.Frame) bool {
+			var p transport.Publish
+			if f.Op == transport.OpPublish && p.Decode(f.Payload) == nil {
+				if sent.Add(p.Count) == 1 {
+					time.Sleep(time.Millisecond) // so that the Attach is answered first
+				}
+			}
+			return false
+		})
+		conn := c.connect(WithFixedSession(nil))
+		defer conn.Close()
+		for range burst {
+			require.NoError(t, conn.PublishAsync(t.Context(), "q", Message{}, nil))
+		}
+		require.NoError(t, conn.Flush(t.Context()))
+		require.Len(t, c.bodies(), burst)
+		require.EqualValues(t, burst+1, sent.Load())
+	})
 }

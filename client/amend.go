@@ -45,7 +45,7 @@ func (c *Conn) DeleteMessages(ctx context.Context, queue string, refs ...Message
 // ID. If the job runs and has a successor, it deletes the successor.
 //
 // The error Is ErrNotFound if there is no such job, ErrInUse if it runs, and ErrInvalid if the queue has
-// no unique jobs. It needs the rights look, consume and manage, and machine version 4.
+// no unique jobs. It needs the rights look, consume and manage.
 func (c *Conn) CancelJob(ctx context.Context, queue, dedupID string) (MessageID, error) {
 	const name = "cancel job"
 	if dedupID == "" {
@@ -86,7 +86,7 @@ func (c *Conn) CancelJob(ctx context.Context, queue, dedupID string) (MessageID,
 	}
 }
 
-// MoveMessages moves messages to another queue. The messages keep their IDs. Leased
+// MoveMessages moves messages to another queue. The messages keep their IDs and delays. Leased
 // messages are not moved. If the target is full, the entry in errs Is ErrBusy and the
 // message stays where it is. If the target is in another shard, err Is ErrOtherShard. See
 // DeleteMessages for the results.

@@ -28,12 +28,12 @@ import (
 // which leaves the leader more time for other clients. With shards, the node assembles what their
 // leaders send. If one of these nodes stops, Backup fails with ErrNotFound and can be called again.
 func (c *Conn) Backup(ctx context.Context, w io.Writer, progress func(written, size int64)) error {
-	return c.BackupWithout(ctx, nil, w, progress)
+	return c.Internal().BackupWithout(ctx, nil, w, progress)
 }
 
 // BackupWithout is like Backup, but leaves out shards, or families of shards. They need no leader then,
 // and are empty after a restore.
-func (c *Conn) BackupWithout(ctx context.Context, shards []string, w io.Writer, progress func(written, size int64)) (err error) {
+func (c Internal) BackupWithout(ctx context.Context, shards []string, w io.Writer, progress func(written, size int64)) (err error) {
 	const op = "back up"
 	q := transport.BackupRead{Backup: newCopyID(), Format: transport.BackupFormatSections, Without: shards}
 	defer func() {
@@ -94,10 +94,11 @@ type RestoreReport struct {
 	Stopped int // subscriptions that get no messages, because their owners lack the right in this cluster
 
 	// Warning has lines for people. They name those subscriptions, and the dead-letter targets, bindings,
-	// alternate exchanges and schedules that are stopped likewise. A leader of 0.3.0 or older sends none.
+	// alternate exchanges and schedules that are stopped likewise. They also name those that go on with the owner
+	// admin because theirs is missing, and the queues that end or lose messages with the sessions of the old cluster.
 	Warning string
 
-	// Aged is true if the age of the backup was counted. A leader with an older build never does that.
+	// Aged is true if the age of the backup was counted.
 	Aged bool
 
 	// Unwatched is true if Restore could not wait for the shards to open, because the restored users

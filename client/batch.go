@@ -20,8 +20,7 @@ import (
 //
 // A message is asynchronous (PublishAsync), or belongs to a call: one attempt of a Publish or PublishBatch whose
 // caller waits (call.go). Refused messages may be repeated, and no later message of their caller may be stored before
-// them. So a batch can be chained: it names its predecessor, and the refusals at which the cluster must stop. Older
-// clusters have no chains, and get an all-or-nothing Commit where order needs that.
+// them. So a batch can be chained: it names its predecessor, and the refusals at which the cluster must stop.
 
 // Limits of a batch. A full batch is sent regardless of the number of unanswered ones.
 const (
@@ -30,7 +29,7 @@ const (
 	// While batchesInFlight batches of a queue are unanswered, the next one keeps growing,
 	// so that more messages share a frame. The nodes build log entries in the same way.
 	batchesInFlight = 8
-	// pooledBytes is the size of the largest buffer that is reused.
+	// pooledBytes is the size of the largest buffer that stays with its batch. A larger one is a transport.FrameBuffer.
 	pooledBytes = 2 * batchBytes
 )
 
@@ -41,15 +40,6 @@ type sharing struct {
 	list  bool // they belong to calls with several messages, whose order must be kept
 	own   bool // the batch is reserved for one such call, which has earlier batches or is a repeat
 }
-
-// form is the operation as which a batch is sent.
-type form uint8
-
-const (
-	formPlain   form = iota // a Publish
-	formChained             // a Publish with its stop and predecessor
-	formWhole               // a Commit, which is all or nothing; for clusters without chains
-)
 
 // batch holds the messages of one frame. The outbox's mutex guards it. Once a batch
 // is sent or decided, its messages do not change and can be read without the mutex.
@@ -75,7 +65,7 @@ type batch struct {
 	number  uint64   // of its operation
 	follows uint64   // number of its predecessor; 0: none
 	stop    api.Stop // the refusals that are repeated in order
-	form    form
+	chained bool
 
 	sent     bool
 	finished bool             // answered, or ended with the session
@@ -113,9 +103,9 @@ func newBatch(l *sendQueue, s sharing, gen *generation) *batch {
 // recycle returns the batch's memory to the pool. There must be no other reference to the
 // batch.
 func (b *batch) recycle() {
-	if cap(b.records) > pooledBytes { // too large to keep in the pool
+	if cap(b.records) > pooledBytes {
+		transport.FreeFrameBuffer(b.records)
 		b.records = nil
-		return
 	}
 	clear(b.messages) // releases the callbacks
 	*b = batch{records: b.records[:0], messages: b.messages[:0]}
@@ -179,6 +169,9 @@ func (b *batch) full(limit int) bool {
 // the size of address and record. After an error the batch has the same records as before.
 func (b *batch) add(a *routed.Address, m *record.Message, size int) error {
 	start := len(b.records)
+	if start == 0 && size > pooledBytes {
+		b.records = transport.FrameBuffer(size)
+	}
 	out, err := record.Append(a.AppendTo(wire.AppendBytesLen(b.records, size)), m)
 	if err != nil {
 		b.records = out[:start]
@@ -218,16 +211,8 @@ func (b *batch) setResult(r *transport.Result) {
 		b.sortOutHeld()
 		return
 	}
-	halve := false
-	if b.form == formWhole {
-		// The cluster numbers the parts of a Commit in its text. This one has one part, and the caller made no Commit.
-		b.result.Detail = strings.TrimPrefix(r.Detail, "publish 0: ")
-		// Index is 0 if a node refused the frame before it reached the log. That refusal, and a missing queue, apply
-		// to all messages alike, so halving would not help.
-		halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
-	} else if b.sendQueue.routes() { // its messages may name different exchanges, and so need different rights
-		halve = len(b.messages) > 1 && refusesOne(r)
-	}
+	// Messages for exchanges may name different ones, and so need different rights.
+	halve := b.sendQueue.routes() && len(b.messages) > 1 && refusesOne(r)
 	if halve {
 		b.nextMost = max(len(b.messages)/2, 1)
 	}
@@ -328,26 +313,19 @@ func (b *batch) items() int { return len(b.messages) }
 func (b *batch) size() int  { return len(b.records) }
 
 func (b *batch) opcode() transport.Op {
-	switch {
-	case b.sendQueue.routes():
+	if b.sendQueue.routes() {
 		return transport.OpRoute
-	case b.form == formWhole:
-		return transport.OpCommit
 	}
 	return transport.OpPublish
 }
 
 func (b *batch) appendTo(dst []byte, h transport.OpHeader) []byte {
-	if b.sendQueue.routes() { // a cluster that has exchanges also has chains, so the form does not matter
+	if b.sendQueue.routes() {
 		h.Predecessor = b.follows
 		return transport.Route{OpHeader: h, Count: uint32(len(b.messages)), Records: b.records, Stop: b.stop}.AppendTo(dst)
 	}
 	p := transport.Publish{OpHeader: h, Queue: b.sendQueue.queue, Count: uint32(len(b.messages)), Records: b.records}
-	switch b.form {
-	case formWhole:
-		part := transport.CommitPublish{Queue: p.Queue, Count: p.Count, Records: p.Records}
-		return transport.Commit{OpHeader: h, Publishes: []transport.CommitPublish{part}}.AppendTo(dst)
-	case formChained:
+	if b.chained {
 		p.Stop, p.Predecessor = b.stop, b.follows
 	}
 	return p.AppendTo(dst)

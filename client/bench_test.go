@@ -63,7 +63,7 @@ func serveBlindly(nc net.Conn) error {
 		reply := transport.Frame{Op: transport.OpEvents}
 		if f.Op == transport.OpHello {
 			reply.Op = transport.OpHelloOK
-			ok := transport.HelloOK{Version: 1, Node: "n", Groups: []transport.GroupInfo{{Leader: "n"}}}
+			ok := transport.HelloOK{Version: 1, Node: "n", MachineVersion: versionKnown, Groups: []transport.GroupInfo{{Leader: "n"}}}
 			reply.Payload = ok.AppendTo(nil)
 		} else {
 			e := transport.Events{Results: []transport.Result{{Stream: f.Stream, Index: index}}}

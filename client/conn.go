@@ -49,10 +49,11 @@ type Conn struct {
 	readyOnce  sync.Once
 	refused    chan *Error // capacity 1: every node refused the first connection with a final error
 
-	contact atomic.Pointer[contact] // nil before the first handshake
-	inboxes inboxes                 // the reply queues of this Conn
-	watches *watches                // the callers that wait for messages to take
-	tracing sync.Mutex              // held while a manager calls the function of WithAnswerFunc
+	contact   atomic.Pointer[contact] // nil before the first handshake
+	inProcess atomic.Bool             // the node is in this process, and has verified the checksums of its records
+	inboxes   inboxes                 // the reply queues of this Conn
+	watches   *watches                // the callers that wait for messages to take
+	tracing   sync.Mutex              // held while a manager calls the function of WithAnswerFunc
 }
 
 // contact is the node with which any shard connection shook hands last. A new shard connection dials it first.

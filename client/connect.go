@@ -83,6 +83,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 	}
 	// Adopt the link, and forget the failures before it. The session is attached later, when something needs it.
 	m.link, m.linkedAt, m.dialer.everConnected, m.dialer.lastRefusal = d.link, now, true, nil
+	m.conn.inProcess.Store(d.link.conn.InProcess())
 	// The login works, so earlier refusals of it no longer count.
 	m.lockout = lockout{}
 	// The first Attach on the new link must raise the session's epoch, which fences its older links.

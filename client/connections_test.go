@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +16,7 @@ func TestConnectionsAndConsumers(t *testing.T) {
 		c := newFakeCluster(t, "n1")
 		conn := c.connect()
 		defer conn.Close()
-		fault := []transport.NodeFault{{Node: "n3", Code: api.CodeUnsupported, Text: "node n3 is old"}}
+		fault := []transport.NodeFault{{Node: "n3", Code: api.CodeTimeout, Text: "node n3 does not answer"}}
 		work := transport.Workload{Settled: 5, Failed: 2, PerKilosecond: 1500}
 		var closed transport.Control
 		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
@@ -57,7 +56,7 @@ func TestConnectionsAndConsumers(t *testing.T) {
 		equal(t, "connections", conns, []ConnectionInfo{{ID: "n1/7", Node: "n1", Name: "a"}, {ID: "n2/1", Node: "n2", Name: "b",
 			Client: "x/1", Addr: "h:1", Since: time.UnixMilli(5), Sessions: 1, Consumers: 2, Held: 3, HeldSince: time.UnixMilli(6),
 			Published: 4, PublishSpeed: 0.25, Workload: Workload{5, 2, 1.5}}})
-		equal(t, "missing nodes", missing, []MissingNode{{"n3", "node n3 is old", true}})
+		equal(t, "missing nodes", missing, []MissingNode{{"n3", "node n3 does not answer"}})
 		var consumers []ConsumerInfo
 		for i, err := range conn.Consumers(ctx, "q") {
 			if err != nil {
@@ -77,34 +76,6 @@ func TestConnectionsAndConsumers(t *testing.T) {
 		for _, id := range []string{"", "7", "/7", "n1/", "n1/x", "n1/5000000000"} {
 			if err := conn.CloseConnection(ctx, id); !errors.Is(err, ErrInvalid) {
 				t.Errorf("%q: %v", id, err)
-			}
-		}
-	})
-}
-
-// TestOlderNodeIsNamed: during an upgrade, the connected node may not know the queries.
-func TestOlderNodeIsNamed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, "n1")
-		conn := c.connect()
-		defer conn.Close()
-		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			if f.Op == transport.OpQuery || f.Op == transport.OpControl {
-				fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnsupported, "query"))
-				return true
-			}
-			return false
-		})
-		errs := map[string]error{"close connections": conn.CloseConnection(t.Context(), "n1/7")}
-		for _, err := range conn.Connections(t.Context()) {
-			errs["list connections"] = err
-		}
-		for _, err := range conn.Consumers(t.Context(), "") {
-			errs["list consumers"] = err
-		}
-		for what, err := range errs {
-			if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "node n1 runs an older build, which cannot "+what+"; upgrade it") {
-				t.Errorf("%s: %v", what, err)
 			}
 		}
 	})

@@ -8,10 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/internal/sys/wholefile"
-	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/internal/text/jwt"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -135,18 +136,21 @@ func readSecretDirectory(dir string) (c Credentials, err error) {
 	return c, err
 }
 
-// readPart reads one file of a directory. It drops a byte order mark (U+FEFF) and line ends.
+// readPart reads one file of a directory. It drops the line ends.
 func readPart(dir, name string) (string, error) {
 	text, err := readRegular(filepath.Join(dir, name))
 	if err != nil {
 		return "", fmt.Errorf("want a credentials file, or a directory with the files %s and %s, or %s: %w", usernameFile, passwordFile, tokenFile, err)
 	}
-	line := strings.TrimRight(strings.TrimPrefix(string(text), "\uFEFF"), "\r\n")
+	line := strings.TrimRight(string(textfile.Decode(text)), "\r\n")
 	if name != passwordFile { // a password may have spaces at its ends
 		line = strings.TrimSpace(line)
 	}
 	if line == "" {
 		return "", fmt.Errorf("the file %s is empty", name)
+	}
+	if !utf8.ValidString(line) {
+		return "", fmt.Errorf("the file %s is not UTF-8: save it as UTF-8", name)
 	}
 	return line, nil
 }
@@ -185,14 +189,14 @@ const (
 
 // parseCredentials reads the format that is described at Credentials. An error names the line, but never quotes it.
 func parseCredentials(text string) (c Credentials, err error) {
+	text = string(textfile.DecodeJoined([]byte(text)))
 	if strings.ContainsRune(text, 0) {
-		return c, errors.New("the file is UTF-16 or binary: save it as UTF-8")
+		return c, errors.New("the file is binary, or UTF-16 without a byte-order mark: save it as UTF-8")
 	}
 	var block []byte      // the PEM block that has begun
 	number, first := 0, 0 // the current line, and the line at which the current field or block began
-	// Editors on Windows add CR and a byte order mark (U+FEFF). Joined files can have the mark on any line.
-	for line := range strings.Lines(string(bom.WithLF([]byte(text)))) {
-		line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF"))
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
 		number++
 		if block == nil {
 			first = number
@@ -226,6 +230,8 @@ func (c *Credentials) addField(line string) error {
 		return errors.New(`expected "url:", "token:", "login:", "password:", a JWT, a PEM block or a comment`)
 	case value == "":
 		return fmt.Errorf("%s has no value", name)
+	case !utf8.ValidString(value):
+		return fmt.Errorf("%s is not UTF-8: save the file as UTF-8", name)
 	case name == "url" && c.URL == "":
 		c.URL = value
 	case name == "token" && c.Token.IsZero():
@@ -315,7 +321,7 @@ func (c Credentials) Encode() []byte {
 // onlyBlocks removes the descriptions that some tools write between PEM blocks.
 func onlyBlocks(text string) string {
 	var blocks []byte
-	for block, rest := pem.Decode(bom.WithLF([]byte(strings.ReplaceAll(text, "\uFEFF", "")))); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(textfile.DecodeJoined([]byte(text))); block != nil; block, rest = pem.Decode(rest) {
 		blocks = append(blocks, pem.EncodeToMemory(block)...)
 	}
 	return string(blocks)

@@ -112,7 +112,8 @@ type Delivery struct {
 
 	// size is the result of Size, and does not change once the delivery is started. It stands here to use the padding
 	// after hasContext.
-	size uint32
+	size    uint32
+	sharers uint16 // see transport.Delivery
 }
 
 // messageKey identifies a message: the ID of its queue and its sequence number there.
@@ -180,6 +181,9 @@ func (d *Delivery) endContext() {
 // Size returns the bytes of the message's headers or envelope, and of its body. They count against the
 // consumer's credit in bytes until the message is settled.
 func (d *Delivery) Size() int { return int(d.size) }
+
+// ShareOf returns the part of a message's size that a delivery has, if other deliveries of a broadcast share its body.
+func (Internal) ShareOf(d *Delivery) int { return d.Size() / max(1, int(d.sharers)) }
 
 // LeaseEnd returns when the lease ends, including extensions, on this process's clock.
 // While the cluster has no leader, leases do not expire.

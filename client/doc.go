@@ -60,6 +60,7 @@
 //   - Passing messages on to another system: [Conn.Stream] and [Conn.NewReceiver].
 //   - The properties of messages from AMQP: [WithEnvelopes].
 //   - Recurring messages: [Conn.Schedules].
+//   - Running acked messages again: [Conn.Keep] and [Conn.Replay].
 //   - Administration: [Conn.ChangeQueue], [Conn.Browse] and [Conn.Redrive].
 //   - A broker inside a test: [github.com/ferrymq/ferrymq/ferrytest].
 package client
@@ -79,7 +80,9 @@ package client
 
 // The package speaks only the protocol of package transport, and knows nothing of replication or storage. Its files:
 //
-//   - conn.go: Conn, Dial and Close.
+//   - conn.go, options.go, url.go, errors.go: Conn, Dial and Close, with their options and errors.
+//   - message.go, envelope.go, name.go, settings.go: messages, names and settings, and their checks.
+//   - internal.go: Internal, which has the calls for our own servers and commands.
 //   - shardconn.go, router.go: the connection to one shard, and the choice of a name's shard.
 //   - layout.go: placing memory queues, and refusing operations that span shards.
 //   - window.go, status.go: state that all shard connections share.
@@ -88,9 +91,11 @@ package client
 //   - silence.go, rest.go: noticing a frozen leader; delaying the reconnect of an idle client.
 //   - credentials.go, login.go, lockout.go: credentials, TLS and login.
 //   - session.go, attach.go, receive.go: numbering operations, attaching the session, handling answers.
-//   - end.go, fixed.go: ending the session; a Conn that ends with its session.
+//   - end.go, fixed.go, ahead.go: ending the session; a Conn that ends with its session, and its first operation.
+//   - publish.go, route.go, batch.go, held.go, notify.go: publishing, in frames, to held queues, and with callbacks.
 //   - call.go, outbox.go, sendqueue.go, repeat.go: publishing in order, and repeating after busy.
 //   - consumer.go, delivery.go, lease.go, prefetch.go: consumers, lease renewal and prefetch.
+//   - consume.go, stop.go, grouporder.go: starting and stopping handlers, and the order of their groups.
 //   - receiver.go, stream.go: deliveries without a handler, in batches or as they arrive.
 //   - timelimit.go, batchhandler.go, hook.go: time limits, batch handlers and hooks.
 //   - take.go, handle.go, settlement.go, watch.go: leasing messages without a consumer, and long polling.
@@ -98,10 +103,13 @@ package client
 //   - request.go, response.go, inbox.go: request and reply.
 //   - control.go: all other numbered operations.
 //   - rpc.go, query.go: reads and pings, which need no session.
-//   - admin.go, queuelist.go, ifmissing.go, queueoptions.go, amend.go, browse.go, redrive.go, schedule.go:
-//     managing queues, messages and schedules.
-//   - access.go, identity.go, awskeys.go, connections.go, cluster.go, shard.go, info.go: managing users and the
-//     cluster.
+//   - admin.go, queuelist.go, ifmissing.go, queueoptions.go, queuechange.go, topic.go, exchange.go, schedule.go:
+//     managing queues, topics, exchanges and schedules.
+//   - amend.go, browse.go, browseids.go, redrive.go: managing messages.
+//   - history.go, replay.go: keeping acked messages, and publishing them again.
+//   - timeline.go, drops.go, uses.go, totals.go: what happened to messages, and who uses a queue.
+//   - access.go, identity.go, awskeys.go, connections.go, cluster.go, shard.go, info.go, vhosts.go, backup.go,
+//     machineversion.go: managing users and the cluster.
 //
 // A Conn has one manager for each shard, and one notifier that runs the callbacks of asynchronous calls. Each
 // connection to a node has two goroutines beside those of transport. A consumer has one goroutine for each
@@ -120,6 +128,4 @@ package client
 //     responses again after every attach, even on the same connection.
 //   - Delivering a result may end the caller's context. So a caller checks for a result once more before it
 //     reports an unknown outcome.
-//   - A consumer may have two numbers in the cluster for a moment, because its prefetch cannot be changed below
-//     machine version 3.
 //   - With shards, an expired session is opened again under the same ID.

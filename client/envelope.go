@@ -9,7 +9,7 @@ import (
 const MaxEnvelopeBytes = record.EnvelopeMax
 
 // Envelope is what an AMQP 0-9-1 publisher sent beside the body. The cluster stores it as it
-// is, and does not route by its exchange and keys. It needs machine version 3.
+// is, and does not route by its exchange and keys.
 type Envelope struct {
 	// Exchange is the name that the publisher used, without the prefix of a vhost.
 	Exchange string

@@ -7,20 +7,26 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
+// sentinelError is the error of a code or a cause.
+type sentinelError struct{ text string }
+
+func (e *sentinelError) Error() string { return errtext.Prefix + e.text }
+
 // sentinels and causes map codes and causes to their errors.
 var (
-	sentinels = map[api.Code]error{}
-	causes    = map[api.Cause]error{}
+	sentinels = map[api.Code]*sentinelError{}
+	causes    = map[api.Cause]*sentinelError{}
 )
 
 // codeError returns a new sentinel, and registers it for the codes.
 func codeError(text string, codes ...api.Code) error {
-	err := errors.New("ferry: " + text)
+	err := &sentinelError{text}
 	for _, code := range codes {
 		sentinels[code] = err
 	}
@@ -29,7 +35,7 @@ func codeError(text string, codes ...api.Code) error {
 
 // causeError returns a new sentinel, and registers it for the causes.
 func causeError(text string, all ...api.Cause) error {
-	err := errors.New("ferry: " + text)
+	err := &sentinelError{text}
 	for _, cause := range all {
 		causes[cause] = err
 	}
@@ -179,13 +185,14 @@ type Error struct {
 	wrapped  error
 	spans    bool   // the client itself has refused the operation, because it names queues of several shards
 	held     bool   // a held queue has refused the operation: Detail names it, and the node is not full
+	named    bool   // Detail names the limit, so the list in the text of ErrTooMany would only mislead
 	refusal  error  // why a node last refused a request whose time is up; not wrapped if the outcome is unknown
 	revision uint64 // of the table of shards by which a shard has refused a name as not its own; 0: not known
 }
 
 func (e *Error) Error() string {
 	var b strings.Builder
-	b.WriteString("ferry: ")
+	b.WriteString(errtext.Prefix)
 	if e.Op != "" {
 		b.WriteString(e.Op)
 		if e.Resource != "" {
@@ -194,7 +201,7 @@ func (e *Error) Error() string {
 		b.WriteString(": ")
 	}
 	b.WriteString(text(e.Code))
-	if cause := causeText(e.Cause); cause != "" && !e.held {
+	if cause := causeText(e.Cause); cause != "" && !e.held && !e.named {
 		fmt.Fprintf(&b, " (%s)", cause)
 	}
 	if e.RetryAfter > 0 {
@@ -223,7 +230,7 @@ func (e *Error) Unwrap() error { return e.wrapped }
 // text returns the words for a code in an error message.
 func text(code api.Code) string {
 	if sentinel := sentinels[code]; sentinel != nil {
-		return strings.TrimPrefix(sentinel.Error(), "ferry: ")
+		return sentinel.text
 	}
 	return fmt.Sprintf("code %d", code)
 }
@@ -231,7 +238,7 @@ func text(code api.Code) string {
 // causeText returns the words for a cause in an error message, or "" if it needs none.
 func causeText(cause api.Cause) string {
 	switch cause {
-	case api.CauseNone, api.CauseWaiting: // for CauseWaiting, Error.Detail says what waits
+	case api.CauseNone, api.CauseWaiting, api.CauseSNSTopic: // for the last two, Error.Detail says it
 		return ""
 	case api.CauseMessages: // this and the next share ErrQueueFull, but the text names the limit
 		return "the queue has reached its message limit"
@@ -239,7 +246,7 @@ func causeText(cause api.Cause) string {
 		return "the queue has reached its byte limit"
 	}
 	if sentinel := causes[cause]; sentinel != nil {
-		return strings.TrimPrefix(sentinel.Error(), "ferry: ")
+		return sentinel.text
 	}
 	return fmt.Sprintf("cause %d", cause)
 }
@@ -265,7 +272,7 @@ func errorf(code api.Code, op, resource, format string, args ...any) *Error {
 func verdictError(op, resource, node string, v api.Verdict, detail string) *Error {
 	return &Error{
 		Code: v.Code, Cause: v.Cause, Op: op, Resource: resource, Detail: detail, Node: node,
-		Retryable: retryable(v.Code), RetryAfter: millis(v.RetryAfterMs),
+		Retryable: retryable(v.Code), RetryAfter: millis(v.RetryAfterMs), named: v.Cause == api.CauseSessions && detail != "",
 	}
 }
 

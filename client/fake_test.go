@@ -33,6 +33,7 @@ type fakeCluster struct {
 	settled          []api.SettleItem
 	credits          []transport.Credit
 	consumes         []transport.Consume
+	prefetches       []uint32 // the credit of each Consume and SetCredit
 	cancels          []transport.Cancel
 	attaches         []transport.Attach
 	ended            int
@@ -41,7 +42,7 @@ type fakeCluster struct {
 	verdict          func(op transport.Op, payload []byte) *transport.Result // nil: accept
 	leaseMs          uint32                                                  // lease of delivered messages
 	reconnectDelayMs uint32
-	machineVersion   uint16 // 0: a build that does not report it in HelloOK
+	machineVersion   uint16
 
 	fakeOps
 }
@@ -82,7 +83,7 @@ type fakeHandle struct {
 func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 	c := &fakeCluster{
 		t: t, nodes: map[string]*fakeNode{}, leader: names[0],
-		sessions: map[api.SessionID]*fakeSession{}, index: 100, leaseMs: 10_000,
+		sessions: map[api.SessionID]*fakeSession{}, index: 100, leaseMs: 10_000, machineVersion: versionKnown,
 	}
 	for _, name := range names {
 		addr := name + ":7700"
@@ -268,7 +269,7 @@ func (fc *fakeConn) attach(f transport.Frame) {
 	default:
 		s.epoch, s.conn, s.handle = a.Epoch, fc, a.Handle
 		fc.handles[a.Handle] = fakeHandle{a.Session, a.Epoch}
-		fc.answer(f.Stream, transport.Result{Index: c.next(), Value: s.processed, Chains: true})
+		fc.answer(f.Stream, transport.Result{Index: c.next(), Value: s.processed})
 	}
 }
 
@@ -355,6 +356,11 @@ func (fc *fakeConn) apply(f transport.Frame) transport.Result {
 		var k transport.Consume
 		c.must(k.Decode(f.Payload))
 		c.consumes = append(c.consumes, k)
+		c.prefetches = append(c.prefetches, k.CreditMessages)
+	case transport.OpSetCredit:
+		var k transport.SetCredit
+		c.must(k.Decode(f.Payload))
+		c.prefetches = append(c.prefetches, k.CreditMessages)
 	case transport.OpCancel:
 		var k transport.Cancel
 		c.must(k.Decode(f.Payload))

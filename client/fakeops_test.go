@@ -23,7 +23,6 @@ type fakeOps struct {
 	browsed     []transport.BrowsedMessage // messages to browse
 	browsedSent int                        // messages in the replies to browses
 	pageSize    int                        // of a browse; 0: three messages
-	ignoresIDs  bool                       // of a browse, like an older node
 	ops         []transport.Op             // of the operations that were applied
 }
 
@@ -192,9 +191,9 @@ func (c *fakeCluster) lookMore(q transport.Query) []byte {
 			{Kind: api.ExplainScheduled, Text: "later", Count: 3, AtMs: 5000},
 			{Kind: api.ExplainTopicRefuses, Text: "refused", Count: 1, Name: "must", TakesBytes: -1},
 		}}.AppendTo(nil)
-	case transport.QueryTrace:
-		var t transport.TraceQuery
-		c.must(t.Decode(q.Body))
+	case transport.QueryTimeline:
+		var t transport.TimelineQuery
+		c.must(transport.Unmarshal(q.Body, &t))
 		return transport.TraceReply{FromIndex: uint64(q.Group), Events: []transport.TraceEvent{
 			{Index: t.Index, Kind: api.TracePublished}, {Index: uint64(t.Position), Kind: api.TraceAcked, WallMs: 7},
 		}}.AppendTo(nil)
@@ -209,9 +208,6 @@ func (c *fakeCluster) lookMore(q transport.Query) []byte {
 func (c *fakeCluster) browse(body []byte) (reply transport.BrowseReply) {
 	var q transport.BrowseQuery
 	c.must(q.Decode(body))
-	if c.ignoresIDs {
-		q.IDs = nil
-	}
 	named := make(map[transport.BrowseID]bool, len(q.IDs))
 	for _, id := range q.IDs {
 		named[id] = true

@@ -145,7 +145,7 @@ func (s *fakeShards) hello(fc *fakeConn, f transport.Frame) {
 		s.t.Error("the client does not say that it routes")
 	}
 	ok := transport.HelloOK{
-		Version: 1, Node: fc.node.name, FrameMax: transport.FrameMax, HeartbeatMs: 2000, MachineVersion: versionTakes,
+		Version: 1, Node: fc.node.name, FrameMax: transport.FrameMax, HeartbeatMs: 2000, MachineVersion: versionKnown,
 		Nodes:  []transport.NodeInfo{{Node: "n1", ClientAddr: "n1:7700"}, {Node: "n2", ClientAddr: "n2:7700"}},
 		Layout: locked(s, func() uint64 { return s.revision }), ClusterID: locked(s, func() [16]byte { return s.id }),
 	}
@@ -197,6 +197,8 @@ func (s *fakeShards) judge(shard *fakeShard, op transport.Op, payload []byte) *t
 	case name == "":
 	case s.owner(name) != shard:
 		return &transport.Result{Code: api.CodeUnsupported, Cause: api.CauseOtherShard, Value: s.revision}
+	case op == transport.OpQueueCreate && exists && has != d && decoded[transport.QueueCreate](s, payload).IfMissing:
+		return &transport.Result{Code: api.CodeDuplicate, Cause: api.CauseSettings}
 	case creates && exists && has != d:
 		return &transport.Result{Code: api.CodeConflict, Cause: api.CauseSettings}
 	case creates && d != shard.about.Durability:
@@ -231,8 +233,8 @@ func (s *fakeShards) nameIn(op transport.Op, payload []byte) (name string, d Dur
 		name = decoded[transport.Amend](s, payload).Queue
 	case transport.OpQueuePurge:
 		name = decoded[transport.QueuePurge](s, payload).Queue
-	case transport.OpQueueUpdate:
-		name = decoded[transport.QueueUpdate](s, payload).Queue
+	case transport.OpQueueChange:
+		name = decoded[transport.QueueChange](s, payload).Queue
 	case transport.OpQueueDelete:
 		name = decoded[transport.QueueDelete](s, payload).Queue
 	case transport.OpCommit:

@@ -52,7 +52,7 @@ func WithFixedSession(onBlocked func(reason string)) Option {
 // BlockedBy returns the alarm or rate for which this Conn's publishes in the shard of a queue or exchange
 // wait, or api.CauseNone. It needs the onBlocked of WithFixedSession, and asks no node. A held queue has the
 // cause of an alarm, although it stops no other queue: see RouteWaits.
-func (c *Conn) BlockedBy(name string) api.Cause {
+func (c Internal) BlockedBy(name string) api.Cause {
 	// Without routes the cluster has only the shard main. With routes sc may be nil: the Conn has no
 	// connection to that shard, so none of its publishes can wait there.
 	sc := c.main
@@ -106,6 +106,7 @@ func (w *fixedWatch) answered(m *manager, p payload, r *transport.Result, now ti
 		return
 	}
 	switch {
+	case asksForParts(r): // nothing waits
 	case r.Code == api.CodeBusy && slices.Contains(blockingCauses, r.Cause):
 		m.shardConn.blockedBy.Store(uint32(r.Cause))
 		if w.blockedUntil.IsZero() {

@@ -37,7 +37,7 @@ func (o *groupOrder) add(d *Delivery) {
 	if o == nil {
 		return
 	}
-	v, err := record.Parse(d.record)
+	v, err := d.k.c.parse(d.record)
 	if err != nil {
 		return // decode reports it
 	}

@@ -15,6 +15,7 @@ import (
 // them, as a whole and before the log. A hold can last for days, and must stop nothing else on the Conn:
 //
 //   - The other messages of a refused batch are sent again without the held ones (sortOutHeld).
+//   - A batch that is only too large for the memory that is left is sent again in parts (asksForParts).
 //   - A refused resend does not stop the session (resendBehindMarker).
 //   - A gateway can ask whether a message would wait, before it spends memory on the body (RouteWaits).
 
@@ -27,12 +28,20 @@ func isHold(r *transport.Result) bool {
 	return r.Code == api.CodeBusy && (r.Cause == api.CauseDisk || r.Cause == api.CauseMemory) && r.Index == 0 && r.Value != 0
 }
 
+// asksForParts reports whether a hold would accept a smaller batch at once. Position is the size of that batch.
+func asksForParts(r *transport.Result) bool {
+	return isHold(r) && r.RetryAfterMs == 0 && r.Position > 0
+}
+
 // sortOutHeld limits the refusal of a batch to the messages that are known to reach the held queue. The first of
 // them is at the result's Position. The others get CodeOutOfOrder, and so are repeated.
 func (b *batch) sortOutHeld() {
 	first, waits := int(b.result.Position), b.stop == api.StopBusy
 	switch {
 	case len(b.messages) == 1, first >= len(b.messages):
+	case asksForParts(&b.result):
+		b.sendQueue.width = max(b.sendQueue.width, attemptCopies/first) // also for the batches that several calls share
+		fallthrough
 	case waits && first > 0: // only the messages before the held one may be stored
 		b.result, b.nextMost = transport.Result{Code: api.CodeOutOfOrder}, first
 	case waits && (b.async || b.own): // all wait behind the first, to keep their order
@@ -103,11 +112,11 @@ func encodeNoChange(dst []byte, h transport.OpHeader) []byte {
 // is for a gateway that has not read the body yet, and stores nothing. A refusal blocks the Conn as that of a
 // publish does (see WithFixedSession). Any other answer takes a log entry. After an error it returns false, and
 // leaves it to the publish to report the error.
-func (c *Conn) RouteWaits(ctx context.Context, r Route) bool {
+func (c Internal) RouteWaits(ctx context.Context, r Route) bool {
 	a := r.address()
 	m, err := recordFor(&a, new(r.message()))
 	var b batch
-	if err != nil || checkRoute(ctx, c, &a) != nil || b.add(&a, &m, a.Size()+record.Size(&m)) != nil {
+	if err != nil || checkRoute(ctx, c.Conn, &a) != nil || b.add(&a, &m, a.Size()+record.Size(&m)) != nil {
 		return false
 	}
 	_, err = c.shardConnOf(a.Name()).operate(ctx, &control{

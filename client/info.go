@@ -44,34 +44,36 @@ type QueueInfo struct {
 
 	Rules         QueueRules // the other options; a name on which the user has no right is "(hidden)"
 	OwnerDetached bool       // the queue is owned by a session that is not connected
+	// Dormant says that an auto-delete queue has lost its last consumer, and stays for its delayed messages. Until it
+	// is created again, it has no bindings, and a publish or a consumer gets ErrNotFound.
+	Dormant bool
 
 	ConsumersCancelled int // Consumers that get no more messages, and end when they have settled theirs
 
-	// Delivered counts the deliveries since the queue was created, repeated ones included. Older nodes
-	// always report 0.
+	// Delivered counts the deliveries since the queue was created, repeated ones included.
 	Delivered uint64
-	// Redelivered counts the repeated deliveries among Delivered. Older nodes always report 0.
+	// Redelivered counts the repeated deliveries among Delivered.
 	Redelivered uint64
-	// Taken counts the deliveries by Take among Delivered, from machine version 5 on.
+	// Taken counts the deliveries by Take among Delivered.
 	Taken uint64
 	// Copies counts the messages among Published that another queue got first: further copies from an exchange
-	// or topic, dead letters and moved messages. It counts from machine version 5 on.
+	// or topic, dead letters and moved messages.
 	Copies uint64
 	// Failed counts the attempts that have failed: by a nack with a failure, a reject, or a lease or consumer that
-	// was lost during the work. It counts from machine version 6 on.
+	// was lost during the work.
 	Failed uint64
 
 	UniqueIDs uint64 // DedupIDs that unique jobs have now
 	Replaced  uint64 // unique jobs that newer ones have replaced, since the queue was created
 
 	// ForwardedLetters is the number of its messages that are dead letters of other queues. They came to it
-	// as a dead-letter target or through a dead-letter exchange, from machine version 4 on.
+	// as a dead-letter target or through a dead-letter exchange.
 	ForwardedLetters uint64
 	// AMQPName is the name by which AMQP programs know the queue, if Name has a hash at its end in place of that
-	// name. Otherwise it is "". A dead-letter queue has that of its queue. Older nodes always report "".
+	// name. Otherwise it is "". A dead-letter queue has that of its queue.
 	AMQPName string
 	// AMQPDeclaration has the first 1,024 bytes of the label "amqp.declaration", which says in JSON how the queue was
-	// declared by AMQP. Older nodes always report "".
+	// declared by AMQP.
 	AMQPDeclaration string
 
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
@@ -89,20 +91,25 @@ type QueueInfo struct {
 	Session  bool   // the subscription ends with the session that created it
 
 	// ConsumersDetached is the number of Consumers whose client is not connected. It
-	// crashed or lost its connection, and may return until its session expires. Older nodes
-	// always report 0.
+	// crashed or lost its connection, and may return until its session expires.
 	ConsumersDetached int
 
 	Shard      string     // that owns it; "" in a cluster without further shards
 	Durability Durability // the same as in Settings
 
+	// History is set if the queue is a history (see Conn.Keep). All counts above are then 0.
+	History *HistoryInfo
+	// Replay is the last replay into the queue, or nil.
+	Replay *ReplayInfo
+
 	// These are for ReadyBytes and Limits. unreadyBytes is the part of Bytes that is not ready. The refused letters are
 	// dead letters that wait for a full target, and meanwhile take the room of new messages.
 	unreadyBytes, refusedLetters, refusedBytes uint64
+	uncountedBytes                             uint64 // the ready bytes that their limit does not count
 }
 
 // ReadyBytes returns the part of Bytes that ready messages have. While the queue has other messages too, that
-// is known only with a limit of ready messages or bytes, and from machine version 5 on for an AMQP queue.
+// is known only with a limit of ready messages or bytes, and for an AMQP queue.
 func (q QueueInfo) ReadyBytes() (bytes uint64, known bool) {
 	// unreadyBytes is also 0 if the node does not report it. So 0 is trusted only if all messages are ready.
 	return q.Bytes - q.unreadyBytes, q.unreadyBytes > 0 || q.Leased+q.Scheduled+q.Retrying+q.Parked == 0
@@ -111,14 +118,15 @@ func (q QueueInfo) ReadyBytes() (bytes uint64, known bool) {
 // QueueLimit is a limit of a queue, how much of it is used, and what the queue does when it is reached.
 type QueueLimit = api.QueueLimit
 
-// Limits returns the limits that the queue has. With an older node, all bytes count as ready.
+// Limits returns the limits that the queue has.
 func (q QueueInfo) Limits() []QueueLimit {
 	return api.QueueLimits(
 		api.QueueSettings{MaxMessages: q.Settings.MaxMessages, MaxBytes: q.Settings.MaxBytes, Overflow: api.Overflow(q.Settings.Overflow)},
 		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules},
 		api.QueueUse{
 			Messages: q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked, Bytes: q.Bytes,
-			Ready: q.Ready, ReadyBytes: q.Bytes - q.unreadyBytes, RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
+			Ready: q.Ready, ReadyBytes: q.Bytes - q.unreadyBytes - q.uncountedBytes,
+			RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
 		})
 }
 
@@ -136,20 +144,19 @@ func (s BreakerState) String() string { return api.NameOf(s, "off", "closed", "o
 
 // BreakerInfo describes the circuit breaker of a queue or of a consumer. Ten failures without an ack open it, and
 // so do five Downstream errors in a row. It then delivers a probe after each pause, and any ack closes it.
-// Before machine version 6, a breaker judges the last 20 attempts, and waits for the results of its probes.
 type BreakerInfo struct {
 	State      BreakerState
 	ByHand     bool          // opened with OpenBreaker; stays open until CloseBreaker
 	Until      time.Time     // open: estimated time of the next probe; otherwise zero
 	OpenFor    time.Duration // the pause between probes
 	Outcomes   int           // attempts that it has counted since the last ack
-	Failures   int           // failed attempts among them: all, from machine version 6 on
+	Failures   int           // failed attempts among them, which is all of them
 	Downstream int           // consecutive Downstream errors
 	Probes     int           // half-open: messages delivered since the pause
 
 	// Cause says in words why the breaker opened, with the last error. It is "" while the
 	// breaker is closed, and for one that was opened with OpenBreaker. Outcomes, Failures and
-	// Downstream are then those that opened it. Machine version 1 has no cause.
+	// Downstream are then those that opened it.
 	Cause       string
 	LastError   string    // of the last failure since it was closed
 	LastErrorAt time.Time // zero if there was none
@@ -190,12 +197,13 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
 		ForwardedLetters: q.ForwardedLetters, AMQPName: q.AMQPName, AMQPDeclaration: q.AMQPDeclaration,
 		Redelivered: q.Redelivered, Taken: q.Taken, Copies: q.Copies, Failed: q.Failed,
-		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
+		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, Dormant: q.Dormant, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		Breaker: breakerInfoFrom(q.Breaker),
 		Topic:   q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
 		ConsumersDetached: int(q.ConsumersDetached), Delivered: q.Delivered,
-		unreadyBytes: q.UnreadyBytes, refusedLetters: q.RefusedLetters, refusedBytes: q.RefusedBytes,
+		History: historyInfoFrom(q.Name, q.History), Replay: replayInfoFrom(q.Name, q.Replay),
+		unreadyBytes: q.UnreadyBytes, refusedLetters: q.RefusedLetters, refusedBytes: q.RefusedBytes, uncountedBytes: q.UncountedBytes,
 	}
 }
 
@@ -223,7 +231,7 @@ type ClusterInfo struct {
 	Node      string // the node that answered
 	Groups    []GroupInfo
 	Warnings  []NodeWarning // with Stale, only those of the connected node
-	Usage     []NodeUsage   // of the same nodes, except those with an older build
+	Usage     []NodeUsage   // of the same nodes
 }
 
 // NodeUsage is the uptime of a node, and its use of memory, disk and open files.
@@ -293,8 +301,7 @@ func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
 			Group: g.Group, Leader: g.Leader, Term: g.Term,
 			CommitIndex: g.CommitIndex, AppliedIndex: g.AppliedIndex, Digest: g.Digest, Alarms: g.Alarms, Warnings: g.Warnings,
 			FailureTolerance: g.FailureTolerance(), Voters: voters, HealthyVoters: healthy,
-			// A node that reports no machine version has the first one.
-			MachineVersion: max(1, int(g.MachineVersion)), VersionNote: g.VersionNote,
+			MachineVersion: int(g.MachineVersion), VersionNote: g.VersionNote,
 			Shard: g.Shard, Fault: g.Fault, Held: g.Held,
 		}
 		// The members' health counts only if the leader has reported it.
@@ -331,6 +338,8 @@ type Reasoned struct {
 	// largest message that the subscription accepts now, or -1 if it accepts none. The
 	// subscription is the queue itself or the one in Name.
 	TakesBytes int64
+	// Remedy is set for the kind "requeue_loop". It has the advice and the command with which Text ends.
+	Remedy api.Remedy
 }
 
 // Explain returns the reasons why a queue delivers no messages to its consumers.
@@ -342,7 +351,7 @@ func (c *Conn) Explain(ctx context.Context, queue string, opts ...ReadOption) (E
 	}
 	e := Explanation{Queue: reply.Queue}
 	for _, r := range reply.Reasons {
-		e.Reasons = append(e.Reasons, Reasoned{Kind: r.Kind, Text: r.Text, Count: r.Count, Until: timeOf(r.AtMs), Name: r.Name, TakesBytes: r.TakesBytes})
+		e.Reasons = append(e.Reasons, Reasoned{Kind: r.Kind, Text: r.Text, Count: r.Count, Until: timeOf(r.AtMs), Name: r.Name, TakesBytes: r.TakesBytes, Remedy: r.Remedy})
 	}
 	return e, nil
 }

@@ -71,8 +71,6 @@ func (c *Conn) place(ctx context.Context, op, name string, d Durability) (inUse 
 		case hasCode(err, api.CodeInUse): // old routes may have hidden where the name is
 			c.router.reload(ctx)
 			return true, nil
-		case hasCode(err, api.CodeUnsupported):
-			return false, localError(api.CodeUnsupported, op, name, "durability memory needs machine version 3, which begins when all nodes are upgraded", err)
 		case hasCode(err, api.CodeUnknownOutcome):
 			// Only the placement has an unknown outcome. The creation was not sent, so the caller gets a timeout,
 			// which means that nothing was applied.
@@ -196,7 +194,7 @@ func (c *Conn) placeExchange(ctx context.Context, op, name string, wanted *Durab
 // AssignedDurability returns DurabilityMemory if an operator has assigned a name or its prefix to a memory
 // shard. Otherwise it returns DurabilityDisk, also if a memory queue has the name. It may miss an assignment
 // that was just made, but not after a creation has failed with ErrOtherDurability.
-func (c *Conn) AssignedDurability(ctx context.Context, name string) Durability {
+func (c Internal) AssignedDurability(ctx context.Context, name string) Durability {
 	inMemory := func() bool {
 		r := c.router.current()
 		return r.shardOf(name).durability == DurabilityMemory && !r.isImplicit(name)
@@ -374,7 +372,7 @@ func lookupFailed(err error) bool { return err != nil && !hasCode(err, api.CodeD
 
 // CheckSameShard returns an error that Is ErrOtherShard if two names belong to different shards. Neither
 // needs to exist.
-func (c *Conn) CheckSameShard(ctx context.Context, name, other string) error {
+func (c Internal) CheckSameShard(ctx context.Context, name, other string) error {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	return c.beside(ctx, "compare shards", name, other, "a queue")

@@ -69,22 +69,14 @@ func TestNameChangesItsDurabilityOnlyWhileItIsUnused(t *testing.T) {
 	})
 }
 
-func TestOlderClusterRefusesMemoryQueues(t *testing.T) {
+func TestAnUnknownDurabilityIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			if f.Op == transport.OpControl {
-				fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnsupported, "unknown control"))
-			}
-			return f.Op == transport.OpControl
-		})
 		conn := c.connect()
 		defer conn.Close()
-		failWith(t, conn.CreateQueue(t.Context(), "q", inMemory), ErrUnsupported, "upgraded")
-		failWith(t, conn.CreateTopic(t.Context(), "t", TopicSettings{Durability: DurabilityMemory}), ErrUnsupported, "upgraded")
 		failWith(t, conn.CreateQueue(t.Context(), "q", QueueSettings{Durability: 2}), ErrInvalid)
 		if n := len(c.view().seen); n != 0 {
-			t.Errorf("%d operations were sent, which an older node would apply on disk", n)
+			t.Errorf("%d operations were sent", n)
 		}
 	})
 }
@@ -97,17 +89,17 @@ func TestUpdateKeepsTheDurability(t *testing.T) {
 		defer conn.Close()
 		succeed(t, creator.CreateQueue(ctx, "clicks", inMemory))
 		succeed(t, creator.CreateQueue(ctx, "orders", QueueSettings{}))
-		failWith(t, conn.UpdateQueue(ctx, "clicks", QueueSettings{}), ErrOtherDurability, "is memory", "cannot be changed")
-		failWith(t, conn.UpdateQueue(ctx, "orders", inMemory), ErrOtherDurability, "is disk")
+		succeed(t, conn.ChangeQueue(ctx, "clicks", QueueChange{Named: api.AllSettings})) // the zero value names no durability
+		failWith(t, conn.ChangeQueue(ctx, "orders", QueueChange{Named: api.AllSettings, Settings: inMemory}), ErrOtherDurability, "is disk", "cannot be changed")
 		info, err := conn.Queue(ctx, "clicks")
 		succeed(t, err)
 		if info.Durability != DurabilityMemory || info.Shard != api.MemoryShard {
 			t.Errorf("%+v", info)
 		}
 		info.Settings.MaxMessages = 5
-		succeed(t, conn.UpdateQueue(ctx, "clicks", info.Settings))
+		succeed(t, conn.ChangeQueue(ctx, "clicks", QueueChange{Named: api.AllSettings, Settings: info.Settings}))
 		m := s.shard(memory)
-		equal(t, "applied", read(m.fakeCluster, func() []transport.Op { return m.ops }), []transport.Op{transport.OpQueueCreate, transport.OpQueueUpdate})
+		equal(t, "applied", read(m.fakeCluster, func() []transport.Op { return m.ops }), []transport.Op{transport.OpQueueCreate, transport.OpQueueChange, transport.OpQueueChange})
 	})
 }
 
@@ -272,7 +264,7 @@ func TestLookupThatTimesOutIsNoOtherShard(t *testing.T) {
 		transport.QueryTopic: func(ctx context.Context, c *Conn) error {
 			return c.Subscribe(ctx, Subscription{Topic: "x", Queue: invoices})
 		},
-		transport.QueryShards: func(ctx context.Context, c *Conn) error { return c.CheckSameShard(ctx, "x", "clicks") },
+		transport.QueryShards: func(ctx context.Context, c *Conn) error { return c.Internal().CheckSameShard(ctx, "x", "clicks") },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, _ := withBilling(t)

@@ -34,6 +34,7 @@ type incoming struct {
 	op      transport.Op
 	stream  uint32
 	events  *transport.Events
+	handled func() // of events that came as a value; otherwise nil
 	payload []byte
 	err     error
 }
@@ -64,8 +65,6 @@ type link struct {
 	silence silence // notices that the node has stopped answering (silence.go)
 }
 
-var eventPool = sync.Pool{New: func() any { return new(transport.Events) }}
-
 // dialLink connects to a node and performs the handshake. If a client reconnects and the node refuses its JWT, it waits
 // a little for the next one.
 func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}, reconnects bool) (*link, error) {
@@ -77,6 +76,12 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}, 
 	if reconnects && errors.Is(err, ErrDenied) && jwt.Is(credentials.Token.Reveal()) {
 		if renewed, ok := o.awaitRenewal(ctx, credentials); ok {
 			return dialWith(ctx, addr, o, wake, renewed)
+		}
+	}
+	// Later links are not checked, because a restarted node shows an older version until it has applied its log.
+	if err == nil && !reconnects {
+		if err := checkServed(&l.hello); err != nil {
+			return nil, errors.Join(err, l.close())
 		}
 	}
 	return l, err
@@ -130,6 +135,7 @@ func dialWith(ctx context.Context, addr string, o *options, wake chan struct{}, 
 	if hello.HeartbeatMs > 0 {
 		conn.SetHeartbeat(millis(hello.HeartbeatMs))
 	}
+	conn.ReceiveEvents(l.takeEvents)
 	l.ended.Go(l.read)
 	return l, nil
 }
@@ -206,7 +212,7 @@ func (l *link) read() {
 			}
 			continue
 		case transport.OpEvents:
-			in.events = eventPool.Get().(*transport.Events)
+			in.events = transport.NewEvents()
 			if err := in.events.Decode(f.Payload); err != nil {
 				l.pass(incoming{err: err})
 				return
@@ -246,6 +252,16 @@ func (l *link) pass(in incoming) bool {
 	}
 }
 
+// takeEvents gives the manager the events of a broker in this process, unless it is too far behind.
+func (l *link) takeEvents(e *transport.Events, handled func()) bool {
+	select {
+	case l.frames <- incoming{op: transport.OpEvents, events: e, handled: handled}:
+		return true
+	default:
+		return false
+	}
+}
+
 // waitRoom wakes the manager when the send buffer has free space again.
 func (l *link) waitRoom() {
 	if l.conn.WaitRoom(l.ctx) == nil { // the reader reports an error to the manager
@@ -271,13 +287,12 @@ func (l *link) hasRoom() bool {
 // frame on the next link. Only after transport.ErrFrameTooLarge the link is still alive.
 func (l *link) send(op transport.Op, stream uint32, size int, body func(dst []byte) []byte) error {
 	// size only estimates the payload that body appends, so the buffer gets 256 bytes more.
-	dst, start := transport.BeginFrame(transport.FrameBuffer(size + smallFrame/16))
-	dst = body(dst)
+	dst := body(transport.BeginFrame(size + smallFrame/16))
 	if len(dst)-transport.HeaderSize > max(int(l.hello.FrameMax), transport.FrameMax) { // the node would end the link
 		return transport.ErrFrameTooLarge
 	}
 	l.silence.traffic = true // the link is in use
-	return l.conn.SendBuilt(l.ctx, transport.EndFrame(dst, start, op, 0, stream))
+	return l.conn.SendBuilt(l.ctx, op, stream, dst)
 }
 
 func (l *link) close() error {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -23,47 +23,68 @@ func TestClientKnowsTheCurrentMachineVersion(t *testing.T) {
 	require.EqualValues(t, command.VersionCurrent, versionKnown)
 }
 
-func TestOlderNodeIsRefusedWithoutWaiting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		conn := newFakeCluster(t, "n1").connect()
-		defer conn.Close()
-		start := time.Now()
-		err := conn.requireVersion(t.Context(), versionTakes, "take", "jobs")
-		require.ErrorIs(t, err, ErrUnsupported)
-		require.ErrorContains(t, err, "machine version 3")
-		require.Zero(t, time.Since(start))
-	})
+func TestDialRefusesAnOlderClusterByName(t *testing.T) {
+	for version := range uint16(api.VersionServed) {
+		if version == 1 {
+			continue
+		}
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, "n1")
+			c.setVersion(version)
+			start := time.Now()
+			_, err := Dial(t.Context(), "ferry://n1:7700", WithDialer(c.dial))
+			require.ErrorIs(t, err, ErrVersion)
+			require.ErrorContains(t, err, fmt.Sprintf("the cluster has machine version %d,", max(1, version)))
+			require.ErrorContains(t, err, "upgrade the cluster to "+api.ReleaseServed)
+			require.Zero(t, time.Since(start))
+			require.Equal(t, 1, c.dials("n1"))
+			require.Zero(t, c.view().sessions)
+		})
+	}
 }
 
-func TestOlderNodeRefusesExtrasWithAdvice(t *testing.T) {
+// A node shows version 1 until it has applied an entry.
+func TestDialAcceptsANewNodeAndTheLastRelease(t *testing.T) {
+	for _, version := range []uint16{1, api.VersionServed} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, "n1")
+			c.setVersion(version)
+			conn := c.connect()
+			defer conn.Close()
+			info, err := conn.Cluster(t.Context(), Stale())
+			require.NoError(t, err)
+			require.EqualValues(t, version, info.Groups[0].MachineVersion)
+		})
+	}
+}
+
+// A restarted node shows the version of its snapshot until it has applied its log.
+func TestAReconnectAcceptsANodeThatShowsAnOlderVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
 		conn := c.connect()
 		defer conn.Close()
-		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			if f.Op == transport.OpControl {
-				fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnsupported, `control "set-extras"`))
-			}
-			return f.Op == transport.OpControl
-		})
-		_, err := conn.sendAccess(t.Context(), Access{}, accessChange{AccessDocument: transport.AccessDocument{Extras: []byte{0}}, version: 4})
-		require.ErrorIs(t, err, ErrUnsupported)
-		require.ErrorContains(t, err, "upgrade all nodes")
+		publishTo(t, conn, "q", "before")
+		c.setVersion(api.VersionServed - 1)
+		c.cut("n1")
+		publishTo(t, conn, "q", "after")
+		require.Equal(t, 2, c.dials("n1"))
+		require.Equal(t, []string{"before", "after"}, c.bodies())
 	})
 }
 
 func TestConnectionNoticesARaisedVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		c.setVersion(2)
+		c.setVersion(versionKnown - 1)
 		conn := c.connect()
 		defer conn.Close()
-		require.ErrorIs(t, conn.requireVersion(t.Context(), versionTakes, "take", "jobs"), ErrUnsupported)
+		require.ErrorIs(t, conn.requireVersion(t.Context(), versionKnown, "take", "jobs"), ErrUnsupported)
 
-		time.AfterFunc(versionWait/2, func() { c.setVersion(3) })
-		require.NoError(t, conn.requireVersion(t.Context(), versionTakes, "take", "jobs"))
+		time.AfterFunc(versionWait/2, func() { c.setVersion(versionKnown) })
+		require.NoError(t, conn.requireVersion(t.Context(), versionKnown, "take", "jobs"))
 
-		c.setVersion(2) // a further query would now fail
-		require.NoError(t, conn.requireVersion(t.Context(), versionTakes, "take", "jobs"))
+		c.setVersion(versionKnown - 1) // a further query would now fail
+		require.NoError(t, conn.requireVersion(t.Context(), versionKnown, "take", "jobs"))
 	})
 }

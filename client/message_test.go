@@ -49,7 +49,7 @@ func TestMessageThroughItsRecord(t *testing.T) {
 	}
 	v := reflect.ValueOf(m)
 	for i := range v.NumField() {
-		if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "DeliverAt" && name != "Envelope" && name != "ReplyQueue" {
+		if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "DeliverAt" && name != "Envelope" && name != "ReplyQueue" && name != "ReplayOf" {
 			t.Errorf("%s is not tried", name)
 		}
 	}

@@ -249,7 +249,7 @@ func TestTopicsAreRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		tr, err := conn.Trace(ctx, id)
+		tr, err := conn.TimelineOf(ctx, id)
 		if err != nil || tr.FromIndex != 9 || tr.Events[0].Index != 7 || tr.Events[1].Index != 2 || tr.Events[1].At.UnixMilli() != 7 {
 			t.Errorf("traced %+v, %v", tr, err)
 		}

@@ -48,10 +48,9 @@ type outbox struct {
 	credits    []*Consumer // whose credit must be sent
 	checkAt    time.Time   // when to check leases and credits
 
-	messageMax  int  // bytes of headers and body in a message; 0: unknown
-	messagesMax int  // messages in a batch
-	burst       int  // messages that the publish rate allows at once; 0: no limit
-	chains      bool // the cluster can keep the order of several batches in flight (sendqueue.go)
+	messageMax  int // bytes of headers and body in a message; 0: unknown
+	messagesMax int // messages in a batch
+	burst       int // messages that the publish rate allows at once; 0: no limit
 }
 
 func newOutbox(opts *options, w *window) *outbox {
@@ -214,7 +213,7 @@ func (o *outbox) dropIdle(l *sendQueue) {
 // are unanswered, its only batch stays and keeps growing until it is full.
 func (o *outbox) schedule(l *sendQueue) {
 	// waits is true during the pause after a refusal, and while the order needs the answer to an earlier batch.
-	if l.listed || len(l.batches) == 0 || l.waits(o.chains) {
+	if l.listed || len(l.batches) == 0 || l.waits() {
 		return
 	}
 	if l.inFlight < batchesInFlight || len(l.batches) > 1 || l.batches[0].full(o.messagesMax) {
@@ -233,7 +232,7 @@ func (o *outbox) nextBatch(number uint64) payload {
 		o.ready = o.ready[1:]
 		sq.listed = false
 		// Since it was listed, the send queue may have lost its batches or begun to wait.
-		if len(sq.batches) == 0 || sq.waits(o.chains) {
+		if len(sq.batches) == 0 || sq.waits() {
 			o.dropIdle(sq)
 			continue
 		}
@@ -247,16 +246,16 @@ func (o *outbox) nextBatch(number uint64) payload {
 			continue
 		}
 		// Only as many messages are sent as the cluster is likely to accept. The rest stays in the send queue.
-		n := min(len(b.messages), o.messagesMax, cmp.Or(o.burst, batchMessages))
+		// fitting lowers n if each message is copied to many queues, and the ramp after refusals.
+		n := sq.fitting(min(len(b.messages), o.messagesMax, cmp.Or(o.burst, batchMessages)))
 		if b.async {
-			// The ramp lowers n after refusals, and fitting lowers it if each message is copied to many queues.
-			n = sq.fitting(sq.ramp.limit(n))
+			n = sq.ramp.limit(n)
 		}
 		if n < len(b.messages) {
 			o.split(b, n)
 		}
 		b.number = number
-		sq.link(b, o.chains, o.retryBusy, o.repeats) // records that b is in flight, and which batch it must follow
+		sq.link(b, o.retryBusy, o.repeats) // records that b is in flight, and which batch it must follow
 		o.schedule(sq)
 		return b
 	}
@@ -299,12 +298,11 @@ func (o *outbox) copyLimits(from *outbox) {
 	o.messageMax, o.messagesMax = from.messageMax, from.messagesMax
 }
 
-// setTerms records what the result of an Attach says about publishing: whether the cluster has chains,
-// and the burst of the publish rate.
+// setTerms records the burst of the publish rate from the result of an Attach.
 func (o *outbox) setTerms(r *transport.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.chains, o.burst = r.Chains, int(r.Burst)
+	o.burst = int(r.Burst)
 }
 
 // The following methods report the answers to batches.
@@ -318,8 +316,7 @@ func (o *outbox) finish(b *batch, r *transport.Result, group uint32, node string
 	sq := b.sendQueue
 	sq.unlink(b)
 	if r != nil {
-		// Results repeat the terms of setTerms. Not every result has them, so chains is never switched off here.
-		o.chains, o.burst = o.chains || r.Chains, int(r.Burst)
+		o.burst = int(r.Burst) // as in setTerms
 	}
 	if !b.decided { // otherwise it has timed out, and its callbacks have got an unknown outcome
 		b.err, b.group, b.node = err, group, node

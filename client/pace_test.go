@@ -12,12 +12,9 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// creditsOf returns the credits of the consumers, in the order in which they were attached.
-func (c *fakeCluster) creditsOf() (all []uint32) {
-	for _, k := range c.view().consumes {
-		all = append(all, k.CreditMessages)
-	}
-	return all
+// creditsOf returns the credits that the consumers have had, in order.
+func (c *fakeCluster) creditsOf() []uint32 {
+	return read(c, func() []uint32 { return slices.Clone(c.prefetches) })
 }
 
 // deliverEach delivers n messages, one after the other, to the consumer that was attached
@@ -130,7 +127,7 @@ func TestPrefetchSharesTheSession(t *testing.T) {
 }
 
 // The client does not adjust a prefetch that the program has set, or that of an exclusive
-// queue. A change would make another consumer of the queue the active one.
+// queue.
 func TestPrefetchIsNotAdjusted(t *testing.T) {
 	for _, x := range []struct {
 		name      string
@@ -174,7 +171,7 @@ func TestPrefetchOfALoopThatSettlesLater(t *testing.T) {
 		conn := c.connect()
 		defer conn.Close()
 		time.AfterFunc(second, func() { c.deliver(1, 10, false, "a") })
-		time.AfterFunc(2*second, func() { c.deliver(2, 11, false, "b") })
+		time.AfterFunc(2*second, func() { c.deliver(1, 11, false, "b") })
 		var leased []*Delivery
 		for d, err := range conn.Messages(t.Context(), "q") {
 			if err != nil {
@@ -206,7 +203,7 @@ func TestPrefetchThatTheNodeCannotChange(t *testing.T) {
 		g := &gather{}
 		consume(t, conn, g.handle)
 		c.setVerdict(func(op transport.Op, _ []byte) *transport.Result {
-			if op != transport.OpConsume {
+			if op != transport.OpSetCredit {
 				return nil
 			}
 			return &transport.Result{Code: api.CodeBusy, Cause: api.CauseSessions}
@@ -217,20 +214,19 @@ func TestPrefetchThatTheNodeCannotChange(t *testing.T) {
 		}
 		c.setVerdict(nil)
 		time.Sleep(paceRetry)
-		c.setHook(c.losing(transport.OpConsume, true))
+		c.setHook(c.losing(transport.OpSetCredit, true))
 		for i := range uint64(2 * paceMessages) {
 			c.deliver(1, 30+i, false, "x")
 			synctest.Wait()
 		}
 		time.Sleep(second)
 		synctest.Wait()
-		consumes := c.view().consumes
-		last := consumes[len(consumes)-1]
-		c.deliver(last.Consumer, 50, false, "last")
+		c.deliver(1, 50, false, "last")
 		synctest.Wait()
-		if got := g.bodies(); len(got) != 4*paceMessages+1 || got[4*paceMessages] != "last" || last.CreditMessages != defaultPrefetch {
-			t.Errorf("handled %v, consumers %+v", got, consumes)
+		if got := g.bodies(); len(got) != 4*paceMessages+1 || got[4*paceMessages] != "last" {
+			t.Errorf("handled %v", got)
 		}
+		equal(t, "credits", c.creditsOf(), []uint32{1, defaultPrefetch})
 	})
 }
 
@@ -249,12 +245,12 @@ func TestSlowAfterAChange(t *testing.T) {
 			return nil
 		})
 		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			if f.Op != transport.OpConsume {
+			if f.Op != transport.OpSetCredit {
 				return false
 			}
 			c.setHook(nil)
 			fc.take(f)
-			c.deliver(2, 50, false, "a", "b", "c")
+			c.deliver(1, 50, false, "a", "b", "c")
 			return true
 		})
 		c.deliverEach(10, paceMessages)

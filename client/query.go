@@ -72,7 +72,7 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions,
 		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels, transport.QuerySchedule,
 		transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange, transport.QueryBound,
-		transport.QueryKeys:
+		transport.QueryKeys, transport.QueryHistoryRoom:
 		if err := checkQueue(name, q.Name); err != nil {
 			return 0, err
 		}
@@ -127,7 +127,7 @@ func (sc *shardConn) query(ctx context.Context, name string, q transport.Query, 
 		return 0, about(err, name, q.Name)
 	}
 	if sc.isMain() {
-		return cmp.Or(reply.Group, q.Group), nil // an older node names no group
+		return cmp.Or(reply.Group, q.Group), nil
 	}
 	return reply.Group, nil
 }

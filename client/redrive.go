@@ -82,7 +82,8 @@ type RedriveResult struct {
 // Redrive moves messages from a dead-letter queue back to their queues. It moves the
 // messages that are in the queue when it starts, at most 100 in one log entry. They keep
 // their IDs. If Redrive is interrupted, no message is lost or duplicated, and another call
-// continues.
+// continues. Dead letters that wait for room in a full dead-letter queue (QueueInfo.Parked) need another
+// call too.
 //
 // If a target queue is busy, Redrive waits until ctx ends. The request timeout does not
 // apply. If ctx ends, the error Is the error of ctx, and ErrTimeout only if no message was
@@ -235,8 +236,8 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 		if q.ForwardedLetters == 0 || !sameShard || q.Name == queue || q.Name == r.o.To {
 			continue
 		}
-		// Skip a queue on which the user lacks one of the rights of a move. An older node reports no rights.
-		if id.Rights != nil && slices.ContainsFunc(access.MoveVerbs(), func(v access.Verb) bool { return !id.Rights.May(v, q.Name) }) {
+		// Skip a queue on which the user lacks one of the rights of a move.
+		if slices.ContainsFunc(access.MoveVerbs(), func(v access.Verb) bool { return !id.Rights.May(v, q.Name) }) {
 			continue
 		}
 		if err := r.addHolder(ctx, q.Name, f); err != nil && !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {

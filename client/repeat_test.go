@@ -234,8 +234,8 @@ func TestEveryOperationIsRepeated(t *testing.T) {
 		"request": {transport.OpRequest, func(ctx context.Context, c *Conn, _ *Delivery) error {
 			return errorOf(c.Request(ctx, "q", Message{}))
 		}},
-		"update queue": {transport.OpQueueUpdate, func(ctx context.Context, c *Conn, _ *Delivery) error {
-			return c.UpdateQueue(ctx, "q", QueueSettings{})
+		"update queue": {transport.OpQueueChange, func(ctx context.Context, c *Conn, _ *Delivery) error {
+			return c.ChangeQueue(ctx, "q", QueueChange{Named: api.AllSettings, Settings: QueueSettings{}})
 		}},
 		"subscribe": {transport.OpSubscribe, func(ctx context.Context, c *Conn, _ *Delivery) error {
 			return c.Subscribe(ctx, Subscription{Topic: "t", Queue: "s"})

@@ -245,15 +245,12 @@ func (r *router) run() {
 		err := r.load(source, cluster, wanted)
 		// A load that succeeds may leave the routes behind: the node lags, or the layout has changed again.
 		pause := rpcRetry
-		// A node from before shards refuses the query as unsupported. A connection whose shard was deleted fails
-		// with the same code, but is misrouted.
-		isOlderNode := hasCode(err, api.CodeUnsupported) && !asError(err).misrouted()
-		if err == nil || isOlderNode {
+		if err == nil {
 			r.answers.Add(1)
 		}
 		close(loaded)
 		switch {
-		case (err == nil || isOlderNode) && !r.lags():
+		case err == nil && !r.lags():
 			avoid, pause = "", 0
 		case err != nil:
 			c.opts.logger.Debug("routes not loaded", "error", err)

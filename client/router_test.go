@@ -58,7 +58,7 @@ func TestWithoutALayoutNothingMoreIsAskedOrDialled(t *testing.T) {
 		conn := s.connect()
 		defer conn.Close()
 		succeed(t, conn.CreateQueue(t.Context(), invoices, QueueSettings{}))
-		succeed(t, conn.UpdateQueue(t.Context(), invoices, QueueSettings{}))
+		succeed(t, conn.ChangeQueue(t.Context(), invoices, QueueChange{Named: api.AllSettings, Settings: QueueSettings{}}))
 		publishTo(t, conn, invoices, "a")
 		time.Sleep(time.Minute)
 		if asked := locked(s, func() int { return len(s.queries) + len(s.controls) }); asked != 0 || s.dials("n1")+s.dials("n2") != 1 {
@@ -117,7 +117,9 @@ func TestWaitingCallsFollowANameToItsNewShard(t *testing.T) {
 	calls := map[string]func(context.Context, *Conn) error{
 		"publish": func(ctx context.Context, c *Conn) error { return errorOf(c.Publish(ctx, invoices, Message{})) },
 		"create":  func(ctx context.Context, c *Conn) error { return c.CreateQueue(ctx, invoices, QueueSettings{}) },
-		"update":  func(ctx context.Context, c *Conn) error { return c.UpdateQueue(ctx, invoices, QueueSettings{}) },
+		"update": func(ctx context.Context, c *Conn) error {
+			return c.ChangeQueue(ctx, invoices, QueueChange{Named: api.AllSettings, Settings: QueueSettings{}})
+		},
 		"purge":   func(ctx context.Context, c *Conn) error { return errorOf(c.PurgeQueue(ctx, invoices)) },
 		"consume": func(ctx context.Context, c *Conn) error { return errorOf(c.Consume(ctx, invoices, new(gather).handle)) },
 		"delete messages": func(ctx context.Context, c *Conn) error {
@@ -488,7 +490,7 @@ func TestMessageIDsAndListsNameTheirShard(t *testing.T) {
 		errs, err := conn.DeleteMessages(ctx, invoices, MessageRef{1, MessageID{0, 1, 0}}, MessageRef{ID: MessageID{billing, 2, 0}})
 		succeed(t, errors.Join(err, errs[1]))
 		failWith(t, errs[0], ErrNotFound)
-		if trace, err := conn.Trace(ctx, MessageID{billing, 1, 0}); err != nil || trace.FromIndex != billing {
+		if trace, err := conn.TimelineOf(ctx, MessageID{billing, 1, 0}); err != nil || trace.FromIndex != billing {
 			t.Errorf("%+v, %v", trace, err)
 		}
 

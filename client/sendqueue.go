@@ -19,9 +19,7 @@ import (
 //  1. A send queue sends its batches in order. The predecessor of a batch is the last unanswered batch
 //     that may have earlier messages of the same callers.
 //  2. No message is stored behind one that will be repeated. The cluster sees to that if the batch is
-//     chained: it names its predecessor, and the refusals that stop the chain (api.Stop). An older
-//     cluster has no chains. There a batch waits for the answer to its predecessor, and is all or
-//     nothing if any of its refusals would be repeated.
+//     chained: it names its predecessor, and the refusals that stop the chain (api.Stop).
 //  3. Messages are repeated from the first refused one on, when all that were sent behind it are
 //     answered. Asynchronous messages return to the front of their send queue. The messages of a call
 //     return to the caller (see publisher), so that they leave the window to other queues.
@@ -97,8 +95,8 @@ func (l *sendQueue) predecessor(b *batch) *batch {
 }
 
 // waits reports whether the first batch has to wait: during the pause after a refusal, or for the
-// answer to its predecessor. chains says whether the cluster has chained publishes.
-func (l *sendQueue) waits(chains bool) bool {
+// answer to its predecessor.
+func (l *sendQueue) waits() bool {
 	if l.draining || !l.notBefore.IsZero() {
 		return true
 	}
@@ -114,19 +112,20 @@ func (l *sendQueue) waits(chains bool) bool {
 		return false
 	case l.ramp.slowed() && (b.async || (l.refused != nil && l.refused.held)): // a refusal is likely: one batch at a time
 		return true
+	case b.async && l.width*(len(p.messages)+len(b.messages)) > attemptCopies: // their copies may not fit into one log entry
+		return true
 	}
 	// A batch can be chained only to a chained one. Unconfirmed messages have no order to keep.
-	canChain := chains && p.form == formChained
-	return !l.unconfirmed && !canChain
+	return !l.unconfirmed && !p.chained
 }
 
 // link prepares a batch for sending, and records that it is in flight. It sets the refusals that will
-// be repeated (b.stop), the predecessor (b.follows), and the kind of operation (b.form). retryBusy and
+// be repeated (b.stop), the predecessor (b.follows), and whether it is chained. retryBusy and
 // repeats are the options of the Conn.
-func (l *sendQueue) link(b *batch, chains, retryBusy bool, repeats api.Stop) {
-	// Messages for exchanges (routes) can always be chained, because every cluster with exchanges has chains.
-	// Other unconfirmed batches are never chained, because a lost one must not affect the following ones.
-	chains = l.routes() || (chains && !l.unconfirmed)
+func (l *sendQueue) link(b *batch, retryBusy bool, repeats api.Stop) {
+	// Unconfirmed batches are chained only if they are for exchanges (routes). A lost one must not affect the
+	// following ones.
+	chains := l.routes() || !l.unconfirmed
 	switch {
 	// StopBusy repeats every busy refusal, and StopBrief only those that end within a few log entries. A stuck send
 	// queue has waited out a whole timeout in vain, so it falls back to StopBrief. A call with a single message has
@@ -142,12 +141,7 @@ func (l *sendQueue) link(b *batch, chains, retryBusy bool, repeats api.Stop) {
 		// The values of Stop rise with what they cover. b must stop at all refusals that its predecessor repeats.
 		b.follows, b.stop = p.number, max(b.stop, p.stop)
 	}
-	switch {
-	case chains && b.stop != api.StopNever:
-		b.form = formChained
-	case b.stop == api.StopBusy && len(b.messages) > 1: // no chain: all or nothing, by rule 2
-		b.form = formWhole
-	}
+	b.chained = chains && b.stop != api.StopNever
 	b.sent = true
 	l.inFlight++
 	if b.async {
@@ -156,6 +150,14 @@ func (l *sendQueue) link(b *batch, chains, retryBusy bool, repeats api.Stop) {
 	for c := range b.lists {
 		c.sent = append(c.sent, b)
 	}
+}
+
+// sendAlone makes the successors of a session's first batch wait for its answer (see ahead). If its one message is
+// refused, a whole burst chained to it would be written to the log in vain.
+func (o *outbox) sendAlone(b *batch) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	b.chained = b.follows != 0
 }
 
 // unlink records that a batch is no longer in flight.

@@ -376,14 +376,18 @@ func lostOf(began []*settle, r *transport.Result) *settle {
 	if r == nil {
 		return nil
 	}
-	var n int
-	_, err := fmt.Sscanf(r.Detail, "settle %d", &n)
-	if err == nil && n >= 0 && n < len(began) {
+	if n := lostIndex(r.Detail, len(began)); n >= 0 {
 		return began[n]
 	}
-	// Without an index, a single settle must be the lost one.
-	if err != nil && len(began) == 1 {
-		return began[0]
-	}
 	return nil
+}
+
+// lostIndex returns which of so many settles the detail of a refusal names, or -1.
+func lostIndex(detail string, settles int) (n int) {
+	_, err := fmt.Sscanf(detail, "settle %d", &n)
+	// Without an index, a single settle must be the lost one.
+	if (err != nil && settles != 1) || n < 0 || n >= settles {
+		return -1
+	}
+	return n
 }

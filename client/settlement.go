@@ -43,7 +43,7 @@ func (h Handle) Ack() Settlement { return h.settlement("ack", api.SettleItem{Act
 // Nack returns the message for another attempt, like Delivery.Nack.
 func (h Handle) Nack(opts ...NackOption) Settlement {
 	item, err := nackOf(opts)
-	if err == nil && (item.Reason < api.ReasonMessage || item.Reason > api.ReasonLeft) {
+	if err == nil && (item.Reason < api.ReasonMessage || item.Reason > api.LastReason) {
 		err = errorf(api.CodeInvalid, "nack", "", "unknown reason %d", item.Reason)
 	}
 	if err != nil {
@@ -114,13 +114,13 @@ func (c *Conn) shardConnOfHandle(ctx context.Context, op string, group uint32) (
 // that of a malformed handle or one of another cluster Is ErrInvalid. If no shard has answered, err is set
 // as well; it Is ErrUnknownOutcome if any item may have been applied.
 func (c *Conn) Settle(ctx context.Context, items ...Settlement) (errs []error, err error) {
-	return c.SettleAndNotify(ctx, func(int) {}, items...)
+	return c.Internal().SettleAndNotify(ctx, func(int) {}, items...)
 }
 
 // SettleAndNotify is like Settle, and calls queued with the number of items that have just been queued for sending, or
 // have failed before that. A Take that begins afterwards is sent behind them. The numbers add up to len(items). Calls for
 // different shards may overlap.
-func (c *Conn) SettleAndNotify(ctx context.Context, queued func(items int), items ...Settlement) (errs []error, err error) {
+func (c Internal) SettleAndNotify(ctx context.Context, queued func(items int), items ...Settlement) (errs []error, err error) {
 	errs = make([]error, len(items))
 	if len(items) > api.MaxItems {
 		err = errorf(api.CodeTooLarge, "settle", "", "%d items, at most %d", len(items), api.MaxItems)
@@ -130,7 +130,7 @@ func (c *Conn) SettleAndNotify(ctx context.Context, queued func(items int), item
 	var parts []shardSettles
 	for i := range items {
 		s := &items[i]
-		if wrong := s.check(c); wrong != nil {
+		if wrong := s.check(c.Conn); wrong != nil {
 			errs[i] = wrong
 			queued(1)
 			continue
@@ -150,9 +150,9 @@ func (c *Conn) SettleAndNotify(ctx context.Context, queued func(items int), item
 	// different elements of errs.
 	var others sync.WaitGroup
 	for k := range parts[1:] {
-		others.Go(func() { parts[1+k].run(ctx, c, items, errs) })
+		others.Go(func() { parts[1+k].run(ctx, c.Conn, items, errs) })
 	}
-	parts[0].run(ctx, c, items, errs)
+	parts[0].run(ctx, c.Conn, items, errs)
 	others.Wait()
 	return errs, commonFailure(parts)
 }

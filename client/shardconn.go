@@ -35,7 +35,7 @@ type shardConn struct {
 	node   atomic.Pointer[string] // see nodeName
 	state  State                  // guarded by the mutex of the Conn's status
 
-	blockedBy atomic.Uint32 // an api.Cause: see Conn.BlockedBy
+	blockedBy atomic.Uint32 // an api.Cause: see Internal.BlockedBy
 	late      sync.Map      // from lateKey to chan []byte: the takes that wait for the body of a large message
 
 	attemptAsks chan struct{} // has an element for each running call of askForAttempt

@@ -30,7 +30,6 @@ func TestStreamKeepsItsOrderWhateverANodeSendsAroundAnAttach(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCluster(t, "n1")
-				c.setVersion(versionStreams)
 				var node *fakeConn
 				var to transport.Take
 				c.setHook(func(fc *fakeConn, f transport.Frame) bool {
@@ -83,7 +82,6 @@ func TestStreamKeepsItsOrderWhateverANodeSendsAroundAnAttach(t *testing.T) {
 func TestFixedSessionReturnsLateDeliveriesOfAnyNumberOfStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		c.setVersion(versionStreams)
 		var node *fakeConn
 		var to transport.Take
 		var returned atomic.Int64
@@ -117,7 +115,6 @@ func TestFixedSessionReturnsLateDeliveriesOfAnyNumberOfStreams(t *testing.T) {
 func TestStreamReportsThatARefusedLoginHasEndedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		c.setVersion(versionStreams)
 		conn := c.connect()
 		defer conn.Close()
 		closed := make(chan error, 1)
@@ -127,5 +124,41 @@ func TestStreamReportsThatARefusedLoginHasEndedIt(t *testing.T) {
 		time.Sleep(lockoutMax + 3*loginRefusedFor)
 		require.Len(t, closed, 1)
 		require.ErrorIs(t, <-closed, ErrDenied)
+	})
+}
+
+func TestStreamWithoutCreditAsksForNoneAndNotForTheDefault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		credits := make(chan uint32, 8)
+		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			switch f.Op {
+			case transport.OpConsume:
+				var m transport.Consume
+				c.must(m.Decode(f.Payload))
+				credits <- m.CreditMessages
+			case transport.OpSetCredit:
+				var m transport.SetCredit
+				c.must(m.Decode(f.Payload))
+				credits <- m.CreditMessages
+			default:
+				return false
+			}
+			fc.answer(f.Stream, transport.Result{Index: 1})
+			return true
+		})
+		conn := c.connect()
+		defer conn.Close()
+		s, err := conn.Stream(t.Context(), "q", StreamOptions{Credit: NoCredit}, func([]*Delivery) {}, nil)
+		require.NoError(t, err)
+		require.Equal(t, api.NoCredit, <-credits)
+		time.Sleep(time.Minute)
+		require.Empty(t, credits, "the client does not raise it")
+
+		require.NoError(t, s.SetCredit(t.Context(), 0, 0))
+		require.EqualValues(t, api.DefaultCreditMessages, <-credits)
+		require.NoError(t, s.SetCredit(t.Context(), NoCredit, 0))
+		require.Equal(t, api.NoCredit, <-credits)
+		require.ErrorIs(t, s.SetCredit(t.Context(), NoCredit-1, 0), ErrInvalid)
 	})
 }

@@ -53,7 +53,6 @@ func TestTakeRefusesOptionsOutOfRange(t *testing.T) {
 // onTake lets answer handle the takes of a cluster. sends counts them from 1.
 func (c *fakeCluster) onTake(answer func(fc *fakeConn, stream uint32, m transport.Take, sends int)) {
 	sends := 0
-	c.setVersion(versionTakes)
 	c.setHook(func(fc *fakeConn, f transport.Frame) bool {
 		var m transport.Take
 		if f.Op != transport.OpTake {

@@ -27,9 +27,9 @@ type Subscription struct {
 	// example with Close. After a session has expired, the program must subscribe again.
 	Session  bool
 	Settings QueueSettings
-	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge,
-	// WaitForRetry, TenantMaxLeased, DispatchQuota and DeadLetterTTL, as QueueOptions.Rules returns them. QueueOptions has their
-	// machine versions. An existing subscription that lacks one of them counts as one with other settings.
+	// Rules are the options that a new subscription gets in the same step, as QueueOptions.Rules returns them.
+	// QueueRules.FitSubscription reports whether it can have them, such as Unique, MinAge and DeadLetterTTL. An existing
+	// subscription that lacks one of them counts as one with other settings.
 	Rules QueueRules
 }
 
@@ -66,7 +66,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string, opts ...DeleteOptio
 
 // Subscribe creates a subscription. Use Consume to receive its messages. If the same
 // subscription exists, Subscribe returns nil. If it exists with other values, or belongs to
-// another session, the error Is ErrConflict. From machine version 2 on, it also Is one of
+// another session, the error Is ErrConflict. It also Is one of
 // ErrOtherSettings, ErrOtherFilter, ErrOtherTopic and ErrPlainQueue. Use SubscribeIfMissing
 // to accept other settings. If the topic does not exist, the error Is ErrNotFound.
 //
@@ -95,8 +95,6 @@ func (c *Conn) subscribe(ctx context.Context, s Subscription, ifMissing bool) (t
 		Topic: s.Topic, Queue: s.Queue, Filter: s.filter(), Required: s.Required, Session: s.Session,
 		Settings: settings, IfMissing: ifMissing, Durability: s.Settings.Durability,
 	}
-	// An older cluster would ignore the rules. So checkOptions also checks the machine version, which says what
-	// features all nodes of the cluster have.
 	if s.Rules != (QueueRules{}) {
 		ctx, cancel := c.bounded(ctx)
 		defer cancel()

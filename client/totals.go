@@ -17,8 +17,8 @@ type HiddenTotals struct {
 }
 
 // HiddenTotals returns what must be added to the user's lists to get the totals of the cluster. It needs
-// RabbitMQ's tag monitoring or administrator, or the right look on all names. A node of 0.5.0 or older refuses it.
-func (c *Conn) HiddenTotals(ctx context.Context, opts ...ReadOption) (HiddenTotals, error) {
+// RabbitMQ's tag monitoring or administrator, or the right look on all names.
+func (c Internal) HiddenTotals(ctx context.Context, opts ...ReadOption) (HiddenTotals, error) {
 	var r transport.HiddenTotals
 	if err := c.query(ctx, "read totals", transport.Query{Kind: transport.QueryHiddenTotals}, &r, opts); err != nil {
 		return HiddenTotals{}, err

@@ -312,7 +312,7 @@ func TestTxRefusesInvalidOperations(t *testing.T) {
 		other := c.connect()
 		defer other.Close()
 		ds := deliveries(t, c, conn, 1)
-		big := make([]byte, 600<<10)
+		big := make([]byte, 9<<20)
 		for name, fill := range map[string]func(tx *Tx){
 			"name":    func(tx *Tx) { tx.Publish("", Message{}) },
 			"message": func(tx *Tx) { tx.Publish("x", Message{TTL: -1}) },

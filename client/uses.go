@@ -10,7 +10,6 @@ import (
 
 // Service identifies a program, which may run several times and have many connections. Connections with
 // the same name are one service, and so are those without a name that one user opens from one host.
-// It is zero if the node of the client has a build of 0.5.0 or older.
 type Service = api.Service
 
 // Use says that a service has published to a queue, or received from it, within the last 15 minutes.
@@ -33,12 +32,12 @@ type Uses struct {
 	Tracing bool // false if a node keeps no trace (its record of recent events), from which the uses are collected
 
 	// Unroutable has the publishes that have reached no queue. Their Queue is "", Exchange may be a topic, and
-	// Keys has the latest keys, also with MoreKeys. A node of 0.6.0 reports none.
+	// Keys has the latest keys, also with MoreKeys.
 	Unroutable []Use
 }
 
 // Uses returns which services use which queues. A node collects that once a second, and forgets it
-// when it restarts. It needs the right look on all names. A node of 0.5.0 or older refuses it.
+// when it restarts. It needs the right look on all names.
 func (c *Conn) Uses(ctx context.Context, opts ...ReadOption) (Uses, error) {
 	var l transport.UseList
 	if err := c.query(ctx, "list uses", transport.Query{Kind: transport.QueryUses, Stale: true}, &l, opts); err != nil {

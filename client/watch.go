@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 //
 // The shared Watch cannot see that a take with an attempt ID would repeat an earlier one. So such a take
 // asks for that by itself: before it waits, and afterwards, because the earlier one may have waited too.
+// Meanwhile the leader's answers to the shared Watch name the takes that can be repeated.
 
 const (
 	// watchSettled is how long a caller must have waited with an unanswered Watch, before the silence
@@ -73,6 +75,7 @@ type waiter struct {
 	watch *queueWatch
 	place *list.Element // nil: it no longer waits
 	want  int
+	id    string      // its attempt ID, or ""
 	woken chan wakeUp // capacity 1
 }
 
@@ -100,15 +103,18 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, o *TakeOptions, 
 	if wait <= 0 {
 		return s.ask(ctx, queue, want)
 	}
-	w, err := s.join(queue, want)
+	w, err := s.join(queue, want, o.AttemptID)
 	if err != nil {
 		return false, err
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
+	stops := false
 	select {
 	case up := <-w.woken:
-		return up.ready, up.err
+		return s.afterWakeUp(ctx, queue, o, up)
+	case <-o.stop:
+		stops = true
 	case <-ctx.Done():
 		s.leave(w)
 		return false, localError(api.CodeTimeout, "take", queue, "", ctxError(ctx))
@@ -116,10 +122,9 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, o *TakeOptions, 
 	}
 	waited, sentAt := s.leave(w)
 	if !waited { // it was woken just as the time ran out
-		up := <-w.woken
-		return up.ready, up.err
+		return s.afterWakeUp(ctx, queue, o, <-w.woken)
 	}
-	if ready, err := s.askForAttempt(ctx, queue, o); ready || err != nil {
+	if ready, err := s.askForAttempt(ctx, queue, o); ready || err != nil || stops {
 		return ready, err
 	}
 	// An unanswered Watch means an empty queue only if it has been at a node for long enough.
@@ -129,6 +134,15 @@ func (c *Conn) awaitMessages(ctx context.Context, queue string, o *TakeOptions, 
 		return s.ask(ctx, queue, want)
 	}
 	return false, nil
+}
+
+// afterWakeUp returns the result of awaitMessages for a caller that was woken. If its node stops, an empty answer
+// must not hide an earlier take with its attempt ID.
+func (s *watches) afterWakeUp(ctx context.Context, queue string, o *TakeOptions, up wakeUp) (ready bool, err error) {
+	if up.ready || up.err != nil {
+		return up.ready, up.err
+	}
+	return s.askForAttempt(ctx, queue, o)
 }
 
 // askForAttempt reports whether a take with an attempt ID would get messages now. It is false without an ID.
@@ -159,7 +173,7 @@ func (s *watches) ask(ctx context.Context, queue string, want int) (ready bool, 
 	if !s.conn.window.isEmpty() { // a Watch would overtake the publishes on other channels of a gateway's client
 		return true, nil
 	}
-	// A gateway must report the lock of an empty queue too. An older node does not check it, so then the take does.
+	// A gateway must report the lock of an empty queue too.
 	m.Session = s.conn.owner.current().id
 	r, err := s.send(ctx, m, nil)
 	return err == nil && !r.Unlocked, err
@@ -204,7 +218,7 @@ func (s *watches) complete(m *transport.Watch, w *queueWatch) {
 }
 
 // join adds a caller to those that wait for a queue.
-func (s *watches) join(queue string, want int) (*waiter, error) {
+func (s *watches) join(queue string, want int, attemptID string) (*waiter, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.queues[queue]
@@ -218,7 +232,7 @@ func (s *watches) join(queue string, want int) (*waiter, error) {
 		}
 		s.queues[queue] = q
 	}
-	w := &waiter{watch: q, want: want, woken: make(chan wakeUp, 1)}
+	w := &waiter{watch: q, want: want, id: attemptID, woken: make(chan wakeUp, 1)}
 	w.place = q.waiters.PushBack(w)
 	q.wanted += want
 	if q.linger != nil {
@@ -308,6 +322,14 @@ func (s *watches) answer(q *queueWatch, r transport.WatchReply, err error) {
 	all, up := r.Gone || err != nil, wakeUp{ready: err == nil, err: err}
 	if errors.Is(err, errNodeStops) {
 		up.err = nil // the takes return without messages and without an error
+	}
+	for place := q.waiters.Front(); place != nil && len(r.Repeatable) > 0; {
+		w := place.Value.(*waiter)
+		place = place.Next()
+		if _, found := slices.BinarySearch(r.Repeatable, w.id); found {
+			q.remove(w)
+			w.woken <- up
+		}
 	}
 	left := int(r.Messages)
 	for q.waiters.Len() > 0 && (all || left > 0) {

@@ -209,7 +209,7 @@ func TestAllCallersLearnWhyTheirWatchHasEnded(t *testing.T) {
 func TestWatchesHaveALimitOfTheirOwn(t *testing.T) {
 	withFakeLeader(t, func(t *testing.T, l *fakeLeader) {
 		for i := range api.MaxWatches {
-			_, err := l.conn.watches.join(fmt.Sprint("q", i), 1)
+			_, err := l.conn.watches.join(fmt.Sprint("q", i), 1, "")
 			require.NoError(t, err)
 		}
 		l.arrived(api.MaxWatches)

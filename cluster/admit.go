@@ -100,8 +100,8 @@ func (n *Node) roleOfDir(directory string) (role int) {
 // isAlive reports whether the process at the other end of the link responds.
 func isAlive(ctx context.Context, l *link.Link) bool {
 	_, err := l.Request(ctx, RequestAlive, nil)
-	// A refusal is a response too: an older build lacks this request, and a busy node has no room for it.
-	return err == nil || errors.Is(err, api.CodeUnsupported) || errors.Is(err, api.CodeBusy)
+	// A refusal is a response too: a busy node has no room for the request.
+	return err == nil || errors.Is(err, api.CodeBusy)
 }
 
 // onAlive answers the request of isAlive. The answer is empty, as only its arrival matters.

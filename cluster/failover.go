@@ -166,7 +166,6 @@ func (n *Node) portClosed(addr string) bool {
 }
 
 // majorityAgrees asks the connected voters whether this replica may start an election.
-// A node with an older build does not know the request and counts as a refusal.
 func (n *Node) majorityAgrees(ctx context.Context, r *replica, q FailoverRequest) bool {
 	return majorityOf(ctx, r.otherVoters(), func(ctx context.Context, s raft.Server) bool {
 		if string(s.ID) == q.Leader || !n.roster.connected(s.ID) {

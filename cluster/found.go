@@ -83,9 +83,10 @@ func (sup *supervisor) foundFromSource(ctx context.Context, now fsm.Catalog) err
 		if err != nil {
 			return err
 		}
+		ending := source.State.SessionLosses()
 		dropped, err := source.State.StartGeneration(now, source.LastIndex, time.Now().UnixMilli())
 		if err == nil {
-			writeErr = sup.writeGeneration(source, dropped)
+			writeErr = sup.writeGeneration(source, describeLosses(source.Lost, dropped, ending))
 		}
 		return err
 	})
@@ -122,9 +123,9 @@ func (sup *supervisor) staysNewest(ctx context.Context, generation uint64) bool 
 	return false
 }
 
-// writeGeneration writes the first snapshot of a generation to the empty stores of the replica. dropped names the
-// queues and topics that StartGeneration has removed from the state.
-func (sup *supervisor) writeGeneration(source *StoppedReplica, dropped []string) error {
+// writeGeneration writes the first snapshot of a generation to the empty stores of the replica. notes tell the
+// operator what the state has lost.
+func (sup *supervisor) writeGeneration(source *StoppedReplica, notes []string) error {
 	n := sup.node
 	own := n.id.get().Replica(sup.group)
 	stores, err := n.opts.OpenStores(StoreRequest{Group: sup.group, ServerID: own.ServerID, Memory: own.Memory}, n.fail)
@@ -141,7 +142,6 @@ func (sup *supervisor) writeGeneration(source *StoppedReplica, dropped []string)
 	if source.Borrowed > 0 {
 		n.log.Warn("the recovery of a shard has replaced damaged messages with the copies of other nodes", "group", sup.group, "messages", source.Borrowed)
 	}
-	notes := describeLosses(source.Lost, dropped)
 	for _, note := range notes {
 		n.log.Warn("the recovery of a shard has dropped data", "group", sup.group, "note", note)
 	}
@@ -150,8 +150,12 @@ func (sup *supervisor) writeGeneration(source *StoppedReplica, dropped []string)
 	return n.id.update(func(id *Identity) { id.setStored(sup.group, true) })
 }
 
-// describeLosses returns notes for the operator on the queues and messages that a recovery could not keep.
-func describeLosses(lost []fsm.LostMessages, dropped []string) (notes []string) {
+// describeLosses returns notes for the operator on the queues and messages that a recovery could not keep. dropped
+// is from StartGeneration, and ending from SessionLosses.
+func describeLosses(lost []fsm.LostMessages, dropped []string, ending string) (notes []string) {
+	for line := range strings.Lines(ending) {
+		notes = append(notes, strings.TrimSpace(line))
+	}
 	if n := len(dropped); n > 0 {
 		notes = append(notes, fmt.Sprintf("%d queues and topics were dropped, because their deletion was lost and their names belong to other shards now: %s",
 			n, strings.Join(dropped[:min(n, droppedNamed)], ", ")))

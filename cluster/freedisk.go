@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -232,7 +231,7 @@ func checkFreeDisks(others []raft.Server, replies map[string]FreeDiskReply, due 
 		node := nodeOf(server.ID)
 		r, answered := replies[node]
 		v.note(node, r)
-		// NextIndex is 0 without a reply, and from an earlier build. Neither counts as behind.
+		// NextIndex is 0 without a reply, which does not count as behind.
 		keepsUp := r.NextIndex == 0 || r.NextIndex > due
 		if r.Paused || (r.BeforeAlarm == 0 && !keepsUp) {
 			v.stalled = append(v.stalled, node)
@@ -394,8 +393,7 @@ func (s *Space) ask(servers []raft.Server, before map[string]FreeDiskReply) map[
 	return replies
 }
 
-// freeDiskRequest asks for the free disk space of a node, or for that of its replica of a group. An earlier build
-// sends no fields, and ignores them.
+// freeDiskRequest asks for the free disk space of a node, or for that of its replica of a group.
 type freeDiskRequest struct {
 	OfGroup bool // false: the question is about the whole node
 	Group   uint32
@@ -407,15 +405,15 @@ type freeDiskRequest struct {
 // FreeDiskReply answers a freeDiskRequest.
 type FreeDiskReply struct {
 	BeforeAlarm int64           // bytes that it may still write; 0: it has the disk alarm, or is paused
-	Shortage    budget.Shortage // of the replica; none from an earlier build
-	Steady      time.Duration   // how soon a shortage of memory could begin or end; 0 from an earlier build
+	Shortage    budget.Shortage // of the replica
+	Steady      time.Duration   // how soon a shortage of memory could begin or end
 
-	NextIndex     uint64 // of the first entry that the replica lacks; 0 from an earlier build
+	NextIndex     uint64 // of the first entry that the replica lacks
 	Paused        bool   // see pause.go
 	WantsSnapshot bool   // it is paused, and the leader's messages would fit in the place of its own
 
-	Memory *budget.Room // for messages, if the node has other replicas; nil from an earlier build
-	Heap   int64        // see budget.Share.HeapCapacity; 0 from an earlier build
+	Memory *budget.Room // for messages, if the node has other replicas
+	Heap   int64        // see budget.Share.HeapCapacity
 }
 
 // serveFreeDisk returns the handler of RequestFreeDisk.
@@ -423,8 +421,8 @@ func serveFreeDisk(n *Node) link.RequestHandler {
 	o := n.opts.Group.withDefaults()
 	return func(_ context.Context, _ string, body []byte) ([]byte, error) {
 		var q freeDiskRequest
-		if transport.Unmarshal(body, &q) != nil {
-			q = freeDiskRequest{} // the empty request of an earlier build
+		if err := transport.Unmarshal(body, &q); err != nil {
+			return nil, err
 		}
 		if g := n.Group(q.Group); q.OfGroup && g != nil {
 			return transport.Marshal(new(g.space.answer(q))), nil
@@ -434,12 +432,9 @@ func serveFreeDisk(n *Node) link.RequestHandler {
 	}
 }
 
-// requestFreeDisk sends a freeDiskRequest. A node of an earlier build may not know it, and counts as not full.
+// requestFreeDisk sends a freeDiskRequest.
 func requestFreeDisk(ctx context.Context, p *Peers, node string, q freeDiskRequest) (_ FreeDiskReply, answered bool) {
 	r, err := link.Ask[freeDiskRequest, FreeDiskReply](ctx, p, node, RequestFreeDisk, q)
-	if errors.Is(err, api.CodeUnsupported) {
-		return FreeDiskReply{BeforeAlarm: math.MaxInt64}, true
-	}
 	return r, err == nil
 }
 

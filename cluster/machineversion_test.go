@@ -42,9 +42,9 @@ func (s *nodeSim) atVersion(v command.Version) bool {
 	return true
 }
 
-// withOldVersions runs a test on a fake clock for each machine version before the newest.
+// withOldVersions runs a test on a fake clock for each served machine version before the newest.
 func withOldVersions(t *testing.T, test func(t *testing.T, old command.Version)) {
-	for old := command.VersionFirst; old < command.VersionCurrent; old++ {
+	for old := command.VersionServed; old < command.VersionCurrent; old++ {
 		t.Run(fmt.Sprint("version ", old), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { test(t, old) })
 		})

@@ -15,7 +15,7 @@ import (
 //
 // The backlog is the bytes of all message bodies in the leader's state. A follower is spare if the leader
 // has a majority without it, and otherwise it is needed. The leader sends both facts with each question for
-// the follower's free space (freedisk.go). A leader of an earlier build never calls a follower spare.
+// the follower's free space (freedisk.go).
 //
 //   - A spare follower pauses.
 //   - A needed follower keeps writing, unless the backlog cannot fit its disk. It would commit nothing

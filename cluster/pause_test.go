@@ -213,7 +213,6 @@ func drainedWithout(t *testing.T, disk *smallDisk) (*queueSim, *host) {
 func (b *queueSim) startWithoutBodies(full *host) {
 	for _, h := range b.others(full) {
 		h.peers.Handle(snapshot.RequestBodies, nil)
-		h.peers.Handle(snapshot.RequestBody, nil)
 	}
 	b.start(full)
 	time.Sleep(time.Minute)

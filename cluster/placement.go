@@ -10,7 +10,7 @@ import (
 
 // A replica must not be copied to a node that lacks the memory or disk space for it. So each node reports
 // its capacity and the sizes of its replicas with the catalog, and the controller plans with these reports.
-// But shards grow, and a controller of an older build knows no sizes. So the node that gets a replica
+// But shards grow. So the node that gets a replica
 // checks again, before the copy (hasSpace) and during it (isOutgrown).
 
 const (

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
@@ -210,21 +208,6 @@ func TestRestorePlacesShardsWhereTheyFit(t *testing.T) {
 		require.NoError(t, restoreBackup(s.leader().Node, 2, from.data))
 		s.settle()
 		require.Equal(t, []string{"a", "y", "z"}, s.layout().Shard(billingGroup).Nodes)
-	})
-}
-
-func TestRestoreChecksTheDiskOfANodeWithoutAReport(t *testing.T) {
-	from := savedShards(t)
-	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
-		time.Sleep(time.Minute)
-		old := s.others(s.leader())[0]
-		old.peers.Handle(catalog.Request, func(context.Context, string, []byte) ([]byte, error) {
-			return transport.Marshal(&catalog.Summary{}), nil
-		})
-		old.peers.Handle(RequestFreeDisk, func(context.Context, string, []byte) ([]byte, error) {
-			return transport.Marshal(&FreeDiskReply{BeforeAlarm: 3 << 19}), nil // enough for main only
-		})
-		require.ErrorContains(t, restoreBackup(s.leader().Node, 1, from.data), "node "+old.name+" has no room for shard billing: it lacks disk space")
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 // replicas must have a correct state, because the node gets its new state from them.
 //
 // With a layout, the node's other replicas, its links and its clients stay meanwhile. Without one, the node is
-// rebuilt as a whole, which keeps its IDs and its directory readable for older releases.
+// rebuilt as a whole, which keeps the IDs of the node and its replica equal.
 
 // errDiverged means that the state of this replica differs from a majority's.
 var errDiverged = errors.New("the state differs from the majority")

@@ -227,7 +227,6 @@ const (
 )
 
 // removalsKey is the key of the removalRecord, as JSON, in the stable store of a group.
-// Older builds ignore it.
 var removalsKey = []byte("FerryRemovals")
 
 // RemovedServer is a server that was removed from its group.
@@ -386,10 +385,9 @@ func (n *Node) removedServers(ctx context.Context, present []string) []RemovedSe
 		nodes = append(nodes, x.Node)
 	}
 	all := make(map[string]int64) // by server: the earliest time at which a node noticed the removal
-	// A node whose build does not store removals does not answer.
 	for _, reply := range link.AskAll[RemovalsRequest, RemovalsReply](ctx, n.peers, nodes, RequestRemovals, RemovalsRequest{Group: mainGroup}) {
 		for _, s := range recent(reply.Removed, time.Now()) {
-			s.ServerID = dirOf(s.ServerID) // an older build reports replicas
+			s.ServerID = dirOf(s.ServerID) // the stored record of an older release names replicas
 			if at, known := all[s.ServerID]; !known || s.AtMs < at {
 				all[s.ServerID] = s.AtMs
 			}

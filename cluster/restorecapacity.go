@@ -22,18 +22,6 @@ func (n *Node) capacitiesForRestore(ctx context.Context) layout.Capacities {
 		r.Replicas = nil
 		capacities.Nodes[node] = r
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	for _, l := range n.peers.Links() {
-		node := l.Hello().Node
-		if _, reported := capacities.Nodes[node]; reported {
-			continue
-		}
-		// An older build reports no capacity, and tells only its disk space. Its memory is assumed to be enough.
-		if r, answered := requestFreeDisk(ctx, n.peers, node, freeDiskRequest{}); answered {
-			capacities.Nodes[node] = layout.Capacity{Free: layout.Size{Memory: unlimited, Disk: min(r.BeforeAlarm, unlimited)}}
-		}
-	}
 	return capacities
 }
 

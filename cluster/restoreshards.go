@@ -105,7 +105,7 @@ func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fs
 			return err
 		}
 		if reply.Warning != "" && len(total.Warning) > warningBytesMax {
-			reply.Warning = "more are stopped in shard " + shard.Name + "\n"
+			reply.Warning = "more are stopped, ended or passed on in shard " + shard.Name + "\n"
 		}
 		total.Stopped += reply.Stopped
 		total.Warning += reply.Warning

@@ -229,7 +229,7 @@ func TestRestoredShardsHaveTheUsersOfMain(t *testing.T) {
 func TestRestoreChecksTheVersionOfEveryShard(t *testing.T) {
 	held := func(test func(t *testing.T, s *nodeSim)) {
 		synctest.Test(t, func(t *testing.T) {
-			s := newNodeSim(t, func(_ string, o *NodeOptions) { o.MachineVersion = command.VersionShards })
+			s := newNodeSim(t, func(_ string, o *NodeOptions) { o.MachineVersion = command.VersionServed })
 			defer s.close()
 			s.formed(threeNodes...)
 			test(t, s)
@@ -248,9 +248,9 @@ func TestRestoreChecksTheVersionOfEveryShard(t *testing.T) {
 	})
 	from, err := backup.NewReader(bytes.NewReader(data))
 	require.NoError(t, err)
-	require.EqualValues(t, command.VersionShards, from.Main.MachineVersion)
+	require.EqualValues(t, command.VersionServed, from.Main.MachineVersion)
 	held(func(t *testing.T, s *nodeSim) {
-		require.ErrorContains(t, restoreBackup(s.leader().Node, 1, data), "was started with --machine-version 3")
+		require.ErrorContains(t, restoreBackup(s.leader().Node, 1, data), "was started with --machine-version 10")
 		s.requireNothingRestored()
 	})
 }

@@ -70,7 +70,7 @@ func (x *roster) connected(server raft.ServerID) bool {
 	if list := x.of(nodeOf(server)); list.Revision > 0 && list.Boot == l.Hello().Boot {
 		return slices.Contains(list.Running, id)
 	}
-	return l.Hello().ServerID == id // an older build sends no list, and has no other server
+	return l.Hello().ServerID == id // until its list arrives
 }
 
 // lost reports whether the node of a server is known to run without that server. This is known for this
@@ -160,8 +160,7 @@ func sendRoster(ctx context.Context, q RosterRequest, links, informed []*link.Li
 			continue
 		}
 		wg.Go(func() {
-			// An older build does not know the request, so another attempt would not help.
-			if _, err := l.Request(ctx, RequestRoster, body); err != nil && !link.IsUnsupported(err) {
+			if _, err := l.Request(ctx, RequestRoster, body); err != nil {
 				done[i] = nil
 			}
 		})

@@ -32,7 +32,7 @@ func TestRosterKeepsOnlyTheNewestListOfTheLinkedProcess(t *testing.T) {
 		require.True(t, x.connected(raftID(next)))
 		require.False(t, x.wiped(raftID(first)), "only a server that is named counts as wiped")
 
-		x.forget("b") // like a node of an older release, which sends no list
+		x.forget("b") // as before its list has arrived
 		require.True(t, x.connected(raftID(first)))
 	})
 }

@@ -15,8 +15,7 @@ import (
 //	n3-1f2e3d4c           the ID of a data directory of node n3, and of its first replica of group 0
 //	n3-1f2e3d4c.9a0b1c2d  any other replica in that directory
 //
-// Links and discovery know only the first form. Releases up to machine version 2 cannot read the
-// second, so it is used only in a cluster with a layout.
+// Links and discovery know only the first form. The second is used only in a cluster with a layout.
 //
 // The suffix is random. A counter would be shorter, but an old copy of the directory would use a number twice.
 

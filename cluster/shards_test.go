@@ -33,28 +33,8 @@ func TestClusterWithoutShardsHasNoLayout(t *testing.T) {
 	})
 }
 
-func TestShardsAreRefusedWhileAVersionIsHeld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBuilds()
-		b.held["a"] = command.VersionUsers
-		s := newNodeSim(t, b.tweak)
-		defer s.close()
-		s.formed(threeNodes...)
-		for kind, body := range map[string]any{
-			transport.ControlCreateShard: transport.ShardChange{Shard: "billing"},
-			transport.ControlPlaceName:   transport.NamePlacement{Name: "clicks", Durability: api.DurabilityMemory},
-			transport.ControlRebalance:   transport.PlacementChange{},
-		} {
-			_, err := s.change(kind, "", body)
-			require.ErrorIs(t, err, api.CodeUnsupported)
-			require.ErrorContains(t, err, "node a was started with --machine-version 2")
-		}
-		require.False(t, s.layout().Exists())
-	})
-}
-
 func TestNewShardFollowsTheVersionOfMainWhileANodeIsDown(t *testing.T) {
-	for _, version := range []command.Version{command.VersionShards, command.VersionCurrent} {
+	for _, version := range []command.Version{command.VersionServed, command.VersionCurrent} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBuilds()
 			b.held["c"] = version
@@ -106,8 +86,10 @@ func TestShardIsCreatedAssignedAndDeleted(t *testing.T) {
 		_, err = s.change(transport.ControlCreateShard, "", transport.ShardChange{Shard: "billing", Replicas: 1})
 		require.ErrorIs(t, err, api.CodeConflict)
 
-		s.mustChange(transport.ControlAssign, transport.ShardChange{Shard: "billing", Names: []string{"tax.>"}, Users: []string{access.AnonymousUser}})
-		require.EqualValues(t, 1, s.layout().Home(access.AnonymousUser))
+		// A client of 0.10.0 can also name users.
+		assigned, err := s.change(transport.ControlAssign, "", transport.ShardChange{Shard: "billing", Names: []string{"tax.>"}, Users: []string{access.AnonymousUser}})
+		require.NoError(t, err)
+		require.Contains(t, assigned.Notes[0], "users are no longer assigned")
 		s.mustCreate("tax.rates")
 		for kind, q := range map[string]transport.ShardChange{
 			transport.ControlUnassign:    {Shard: "billing", Names: []string{"tax.>"}},
@@ -132,7 +114,6 @@ func TestShardIsCreatedAssignedAndDeleted(t *testing.T) {
 			return true
 		})
 		require.Equal(t, map[string]bool{"0": true}, groupsInMetrics(t, s.hosts["a"].opts.Metrics))
-		require.Empty(t, s.layout().Homes)
 		s.mustCreate("tax.rates")
 		s.mustChange(transport.ControlCreateShard, create)
 		require.EqualValues(t, 2, s.layout().Owner("invoices"), "a number was used again")
@@ -143,17 +124,15 @@ func TestInvalidChangesOfShardsAreRefused(t *testing.T) {
 	withNodes(t, []string{"a"}, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "web", Count: 2})
 		for want, q := range map[string]transport.ShardChange{
-			"always exists":      {Shard: "main"},
-			"memory queues":      {Shard: "memory"},
-			"use only":           {Shard: "a.b"},
-			"1, 3 or 5":          {Shard: "x", Replicas: 2},
-			"at most 64 shards":  {Shard: "x", Count: 62},
-			"no prefix":          {Shard: "x", Names: []string{"a.*"}},
-			"dead-letter queue":  {Shard: "x", Names: []string{"a.dlq"}},
-			"cannot be spread":   {Shard: "x", Count: 2, Names: []string{"one"}},
-			"other settings":     {Shard: "web"},
-			`user "nobody"`:      {Shard: "x", Users: []string{"nobody"}},
-			"assigned to one sh": {Shard: "x", Count: 2, Users: []string{access.AnonymousUser}},
+			"always exists":     {Shard: "main"},
+			"memory queues":     {Shard: "memory"},
+			"use only":          {Shard: "a.b"},
+			"1, 3 or 5":         {Shard: "x", Replicas: 2},
+			"at most 64 shards": {Shard: "x", Count: 62},
+			"no prefix":         {Shard: "x", Names: []string{"a.*"}},
+			"dead-letter queue": {Shard: "x", Names: []string{"a.dlq"}},
+			"cannot be spread":  {Shard: "x", Count: 2, Names: []string{"one"}},
+			"other settings":    {Shard: "web"},
 		} {
 			_, err := s.change(transport.ControlCreateShard, "", q)
 			require.ErrorContains(t, err, want)

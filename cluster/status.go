@@ -36,7 +36,7 @@ func (n *Node) Status() transport.ClusterInfo {
 }
 
 // BuildOf returns the build of a server and the newest machine version that it supports. Both are zero
-// without a link to its data directory.
+// unless its data directory is known to run.
 func (n *Node) BuildOf(serverID string) (name string, supports uint16) {
 	b, _ := n.buildAt(serverID)
 	return b.name, uint16(b.supports)

@@ -32,6 +32,7 @@ var (
 	onQueue    = []string{"queue"}
 	onMessages = []string{"queue", "id", "place"}
 	onSchedule = []string{"target", "schedule"}
+	onSource   = []string{"source", "kind"}
 )
 
 // actions has all that the console can change.
@@ -84,6 +85,13 @@ var actions = map[string]*action{
 		names: []string{"exchange", "destination"}},
 	"unbind": {label: "Delete", danger: true, on: []string{"exchange", "destination", "to-exchange", "key", "arguments"}, may: mayUnbind,
 		ask: askUnbind, do: unbind},
+
+	"keep": {label: "Keep a history", on: onSource, may: mayKeep, command: keepCommand, ask: askKeep, do: keepHistory},
+	"keep-stop": {label: "Stop keeping", danger: true, on: onSource, may: mayStopKeeping, command: flagged(ferry("keep", "source"), "--stop"),
+		ask: askStopKeeping, do: stopKeeping},
+	"replay": {label: "Replay", on: []string{"source", "id"}, may: mayReplay, command: replayCommand, ask: askReplay, do: replay,
+		names: []string{"to", "as"}},
+	"replay-cancel": {label: "Cancel the replay", on: []string{"queue", "replay"}, may: manages("queue"), do: cancelReplay},
 
 	"schedule-add": {label: "New schedule", may: mayCreate, command: newScheduleCommand, ask: askNewSchedule, do: addSchedule,
 		names: []string{"target"}},

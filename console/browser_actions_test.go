@@ -47,6 +47,7 @@ func TestEveryActionInABrowser(t *testing.T) {
 		{"a list of bindings that changes", keepsButtonsWithTheirBindings},
 		{"names of dots", opensNamesOfDots},
 		{"schedules", managesSchedules},
+		{"a history and its replay", replaysAHistory},
 		{"a node that does not answer", losesTheNode},
 		{"without scripts", worksWithoutScripts},
 		{"cluster", func(u user) { steersTheCluster(u, c) }},
@@ -113,8 +114,7 @@ func changesSettings(u user) {
 
 	want := u.queue("shared")
 	want.Settings.MaxMessages, want.Settings.Lease = 77, 5*time.Minute
-	//lint:ignore SA1019 programs use it
-	require.NoError(u, u.conn.UpdateQueue(u.Context(), "shared", want.Settings))
+	require.NoError(u, u.conn.ChangeQueue(u.Context(), "shared", client.QueueChange{Settings: client.QueueSettings{MaxMessages: 77, Lease: 5 * time.Minute}}))
 	u.refused("lease", `changed this to "5m"`)
 	require.Equal(u, want.Settings, u.queue("shared").Settings)
 	u.confirm("are saved")

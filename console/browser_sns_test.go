@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/snstopic"
+	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -34,7 +35,9 @@ func TestSNSInABrowser(t *testing.T) {
 		require.NotRegexp(t, `[0-9a-f]{8}-`, b.eval(`[document.querySelector("main").innerText]`)[0])
 		b.checkLooks(page[1], func(string) {})
 	}
-	_, err = dial(t, c, "shop").Route(ctx, client.Route{Exchange: "events", Keys: keys})
+	notification := client.Route{Exchange: "events", Keys: keys}
+	client.Internal{}.MarkRoute(&notification, routed.First)
+	_, err = dial(t, c, "shop").Route(ctx, notification)
 	require.NoError(t, err)
 	b.waitFor("#flow", "shop\n1 replica")
 	b.waitFor("#flow", markup)

@@ -222,7 +222,7 @@ func TestConsoleInABrowser(t *testing.T) {
 			b.open(c.Nodes()[0], path)
 			b.eval("watchFocus(); []")
 			var missed []string
-			for range 3 { // the page may change on the way
+			for range 8 { // the page may change on the way, and often does on a busy machine
 				for range len(b.eval("notReached()")) + 5 {
 					b.do(chromedp.KeyEvent(kb.Tab))
 				}

@@ -45,11 +45,10 @@ func chartsOf(r *http.Request, s *sampler, queue string) (set chartSet, err erro
 		c.Title, c.Unit, c.Lines = title, unit, lines
 		set.Charts = append(set.Charts, c.HTML())
 	}
-	rates := []chart.Line{line("published", "in", func(p history.Point) float32 { return p.In }), line("acked", "out", func(p history.Point) float32 { return p.Out })}
-	if now := s.last(); now != nil && now.cluster.HasVersion6() {
-		rates = append(rates, line("failed", "failures", func(p history.Point) float32 { return p.Failed }))
-	}
-	add("Messages / s", chart.PerSecond, rates...)
+	add("Messages / s", chart.PerSecond,
+		line("published", "in", func(p history.Point) float32 { return p.In }),
+		line("acked", "out", func(p history.Point) float32 { return p.Out }),
+		line("failed", "failures", func(p history.Point) float32 { return p.Failed }))
 	add("Backlog", chart.Messages, line("", "backlog", backlogAt))
 	add("Oldest ready message", chart.Seconds, line("", "age", func(p history.Point) float32 { return p.Age }))
 	return set, nil

@@ -27,6 +27,7 @@ type clientRow struct {
 	User       string // of a connection, like Person and Door
 	Person     string
 	Door       string
+	IsAMQP10   bool // its Channels are links
 	Addr       string
 	Node       string
 	State      string
@@ -43,7 +44,7 @@ type clientRow struct {
 }
 
 // clientList is the part of a page that lists consumers or connections. If they cannot be read,
-// for example from an older node, the rest of the page is still shown.
+// the rest of the page is still shown.
 type clientList struct {
 	list[clientRow]
 	Missing []string // why the list is incomplete
@@ -95,7 +96,7 @@ func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
 			Leased: i.Held, Oldest: leasedFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
 		}
-		r.Published, r.Channels = float32(i.PublishSpeed), i.Channels
+		r.Published, r.Channels, r.IsAMQP10 = float32(i.PublishSpeed), i.Channels, i.Container != ""
 		r.State, r.Class = workState(&r, i.Workload)
 		return r
 	})

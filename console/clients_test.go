@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 )
 
 // pageOf returns the text of a page with the data.
@@ -21,11 +22,11 @@ func pageOf(t *testing.T, name string, data any) string {
 	return b.String()
 }
 
-func TestPagesSurviveAnOlderNode(t *testing.T) {
+func TestPagesSurviveAListThatFails(t *testing.T) {
 	var fails iter.Seq2[int, error] = func(yield func(int, error) bool) { yield(0, client.ErrUnsupported) }
-	missing := []client.MissingNode{{Node: "n3", Text: "node n3 runs an \x1b older build", Old: true}}
+	missing := []client.MissingNode{{Node: "n3", Text: "node n3 does \x1b not answer"}}
 	l := listClients(plainRequest, fails, &missing, func(int) clientRow { return clientRow{} })
-	require.Equal(t, []string{client.ErrUnsupported.Error(), `node n3 runs an \x1b older build`}, l.Missing)
+	require.Equal(t, []string{client.ErrUnsupported.Error(), `node n3 does \x1b not answer`}, l.Missing)
 	require.Empty(t, l.Rows)
 
 	page := pageOf(t, "queue", queueData{QueueInfo: client.QueueInfo{Name: "orders"}, Clients: l})
@@ -50,7 +51,7 @@ func TestClientsWithTheOldestMessageAreShown(t *testing.T) {
 
 func TestPagesShowTheUsersOfDoors(t *testing.T) {
 	q := client.QueueInfo{Name: "orders", Ready: 1, Polled: true}
-	require.Equal(t, status.Works, status.Queue{QueueInfo: &q}.State())
+	require.Equal(t, health.Works, status.Queue{QueueInfo: &q}.State())
 	require.Contains(t, pageOf(t, "queue", queueData{QueueInfo: q}), "Programs poll this queue")
 	var d clusterData
 	d.Clients.Rows = []clientRow{{User: "ann", Door: "sqs", Addr: "192.0.2.7"}}

@@ -57,6 +57,7 @@ type Console struct {
 	samplers *samplers
 	jobs     jobs
 	reports  reports
+	starts   starts
 	handler  http.Handler
 }
 
@@ -99,6 +100,7 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 		"trace":                   (*caller).trace,
 		"dead":                    (*caller).dead,
 		"dead/{queue}":            (*caller).deadLetters,
+		"histories":               (*caller).histories,
 		"topics":                  (*caller).topics,
 		"topics/{topic}":          (*caller).topic,
 		"exchanges":               exchangesPage,

@@ -43,7 +43,6 @@ const (
 // design shows a design. The needs are in the address, so that it can be sent to a colleague.
 func (c *caller) design(r *http.Request) (view, error) {
 	values, needs := r.URL.Query(), design.Defaults()
-	needs.Throughput = design.AssumedThroughput
 	d := designData{Queue: cmp.Or(values.Get("queue"), "jobs")}
 	if len(values) == 0 {
 		values.Set("rate", exampleRate)
@@ -81,7 +80,7 @@ func (c *caller) design(r *http.Request) (view, error) {
 			d.Problems = strings.Split(withoutQuotes(err), "\n")
 		} else {
 			d.fill(s)
-			d.Offers = designOffers(c, s)
+			d.Offers = append(designOffers(c, s), designedHistoryOffers(c, s.History())...)
 		}
 	}
 	return view{Page: "design", Title: "Designer", Data: d}, nil
@@ -102,6 +101,18 @@ func designOffers(c *caller, s *design.Setup) []offer {
 		on.Set("required", form.On)
 	}
 	return c.offers(on, "topic-create", "subscribe")
+}
+
+// designedHistoryOffers returns the button that keeps a history with the limits of a design. h may be nil.
+func designedHistoryOffers(c *caller, h *design.History) []offer {
+	if h == nil {
+		return nil
+	}
+	on := sourceValues(h.Source, false)
+	for _, x := range limitFields(h.Settings) {
+		on.Set(x.Name, x.Value)
+	}
+	return c.offers(on, "keep")
 }
 
 func (d *designData) fill(s *design.Setup) {

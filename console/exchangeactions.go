@@ -229,7 +229,7 @@ func unbind(t *task) (outcome, error) {
 		return outcome{}, err
 	}
 	source := t.by.title(b.Source) // while it exists
-	existed, err := t.conn.UnbindIfBound(t.ctx, b)
+	existed, err := t.conn.Internal().UnbindIfBound(t.ctx, b)
 	if err != nil {
 		return outcome{}, err
 	}

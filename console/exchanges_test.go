@@ -1,12 +1,15 @@
 package console
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestBindIsOfferedOnlyForKeysThatAFormKeeps(t *testing.T) {
@@ -31,4 +34,22 @@ func TestKeysMatchAsInAnExchange(t *testing.T) {
 	}
 	require.False(t, keyMatches(client.ExchangeTopic, "*", ""))
 	require.False(t, keyMatches(client.ExchangeDirect, "#", "a"))
+}
+
+func TestASubscriptionShowsThatItsQueueOrTopicIsHeld(t *testing.T) {
+	heldTopic := status.Cluster{Groups: []client.GroupInfo{{Held: []api.HeldQueue{{Name: "events", Topic: true, SNS: true}}}}}
+	for want, s := range map[string]*sample{
+		">works<":      {},
+		">queue held<": {queues: []status.Queue{{QueueInfo: &client.QueueInfo{Name: "archive"}, PublishersWait: true}}},
+		">topic held<": {cluster: heldTopic},
+	} {
+		c := &caller{console: &Console{}, sampler: newSampler(&Options{}, "", nil)}
+		c.sampler.now = s
+		close(c.sampler.tried)
+		r, page := httptest.NewRequest(http.MethodGet, Path+"exchanges/events", nil), httptest.NewRecorder()
+		var from bindingList
+		from.Rows = []bindingRow{{Source: "events", Destination: "archive", SNS: &status.SNSSubscription{}}}
+		c.show(page, r, view{Page: "exchange", Data: exchangeData{From: from.page(r, c, "out-")}}, nil)
+		require.Contains(t, page.Body.String(), want)
+	}
 }

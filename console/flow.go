@@ -103,11 +103,9 @@ func readWiring(ctx context.Context, conn *client.Conn, s *sample) *wiring {
 	w, began := &wiring{}, time.Now()
 	o := []client.ReadOption{client.Stale(), client.MissingShards(&w.missing), client.MissingNodes(new([]client.MissingNode))}
 	w.Topics = readList(w, "topics", conn.Topics(ctx, "", o...), func(*client.TopicInfo) {})
-	if s.cluster.HasVersion3() {
-		w.Exchanges = readList(w, "exchanges", conn.Exchanges(ctx, "", o...), func(*client.ExchangeInfo) {})
-		w.Bindings = readList(w, "bindings", conn.Bindings(ctx, client.BindingFilter{}, o...), func(*client.BindingInfo) {})
-		w.Schedules = readList(w, "schedules", conn.Schedules().List(ctx, client.ScheduleFilter{}, o...), func(s *client.ScheduleInfo) { s.Message = client.Message{} })
-	}
+	w.Exchanges = readList(w, "exchanges", conn.Exchanges(ctx, "", o...), func(*client.ExchangeInfo) {})
+	w.Bindings = readList(w, "bindings", conn.Bindings(ctx, client.BindingFilter{}, o...), func(*client.BindingInfo) {})
+	w.Schedules = readList(w, "schedules", conn.Schedules().List(ctx, client.ScheduleFilter{}, o...), func(s *client.ScheduleInfo) { s.Message = client.Message{} })
 	w.Consumers = readList(w, "consumers", conn.Consumers(ctx, "", o...), func(*client.ConsumerInfo) {})
 	if s.seesAll {
 		w.readUses(ctx, conn, o)

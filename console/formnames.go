@@ -81,7 +81,7 @@ func (t *task) vhostOf(fields []*form.Field) vhost.Name {
 		names = append(names, x.Value, x.Was)
 	}
 	v := vhost.Name(t.Exact("vhost"))
-	for _, native := range append(names, t.on.Get("queue")) {
+	for _, native := range append(names, t.on.Get("queue"), t.on.Get("source")) {
 		if v == "" && t.by.names.Label(native) != native {
 			v = vhost.Of(native)
 		}

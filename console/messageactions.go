@@ -46,12 +46,24 @@ func messageOffers(c *caller, queue string, m *client.BrowsedMessage, editable b
 		}
 		names = append(names, "message-move", "message-delete")
 	}
-	return c.offers(url.Values{"queue": {queue}, "id": {m.ID.String()}, "place": {strconv.FormatUint(m.Place, 10)}}, names...)
+	return c.offers(messageValues(queue, m), names...)
+}
+
+// keptOffers is messageOffers for a message in a history.
+func keptOffers(c *caller, h *client.HistoryInfo, m *client.BrowsedMessage) []offer {
+	return append(replayOffers(c, h.Source, m.ID), c.offers(messageValues(h.Name, m), "message-delete")...)
+}
+
+func messageValues(queue string, m *client.BrowsedMessage) url.Values {
+	return url.Values{"queue": {queue}, "id": {m.ID.String()}, "place": {strconv.FormatUint(m.Place, 10)}}
 }
 
 // selectionOffers returns the buttons for the selected messages of a list.
 func selectionOffers(c *caller, q *client.QueueInfo) []offer {
 	on := url.Values{"queue": {q.Name}}
+	if q.History != nil {
+		return c.offers(on, "message-delete")
+	}
 	if q.DeadLetter == "" {
 		return c.offers(on, "message-return", "message-move", "message-delete")
 	}

@@ -44,6 +44,7 @@ func inputf(format string, args ...any) error {
 type messagesData struct {
 	list[messageRow]
 	Queue   string
+	Source  string // if Queue is a history
 	Path    string
 	Filter  url.Values
 	States  []string
@@ -111,9 +112,11 @@ func filterOf(v url.Values) (f client.Filter, err error) {
 	f.Group, f.Tenant, f.Reason = v.Get("group"), v.Get("tenant"), v.Get("reason")
 	f.SenderID = strings.TrimSpace(v.Get("known"))
 	f.Header, f.HeaderValue, _ = strings.Cut(v.Get("header"), "=")
-	if older := v.Get("older"); older != "" {
-		if f.OlderThan, err = duration.Parse(older); err != nil {
-			return f, inputf("%q is not a duration like 10m", older)
+	for name, age := range map[string]*time.Duration{"older": &f.OlderThan, "newer": &f.YoungerThan} {
+		if text := v.Get(name); text != "" {
+			if *age, err = duration.Parse(text); err != nil {
+				return f, inputf("%q is not a duration like 10m", text)
+			}
 		}
 	}
 	if after := v.Get("after"); after != "" {
@@ -136,6 +139,9 @@ func (c *caller) messages(r *http.Request) (view, error) {
 	}
 	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, &q)}
 	v := view{Page: "messages", Title: "Messages of " + c.title(queue), Data: d}
+	if q.History != nil {
+		d.Source, v.Title = q.History.Source, "Messages in the history of "+c.title(q.History.Source)
+	}
 	f, err := filterOf(values)
 	text := values.Get("text")
 	if d.Hidden && (len(text) > 0 || f.Header != "" || f.SenderID != "") {
@@ -198,6 +204,7 @@ func rowOf(queue string, m client.BrowsedMessage) messageRow {
 
 type messageData struct {
 	Queue      string
+	Source     string // if Queue is a history that has the message
 	ID         string
 	Found      *messageRow // nil: the message is not in the queue
 	Body       string      // as text or JSON, or in hex
@@ -235,7 +242,14 @@ func (c *caller) message(r *http.Request) (view, error) {
 				d.show(m.Message)
 				d.Properties = views.PropertiesOf(m)
 			}
+			h, err := c.historyNamed(r.Context(), d.Queue)
+			if err != nil {
+				return view{}, err
+			}
 			offers = messageOffers(c, d.Queue, m, d.Editable)
+			if h != nil {
+				d.Source, offers = h.Source, keptOffers(c, h, m)
+			}
 		}
 	}
 	t, err := conn.TimelineOf(r.Context(), id)
@@ -280,7 +294,7 @@ func (d *messageData) show(m *client.Message) {
 	}
 	for _, x := range []headerRow{
 		{"Content type", m.ContentType}, {"Group", m.GroupKey}, {"Tenant", m.Tenant}, {"Subject", m.Subject},
-		{"Correlation ID", m.CorrelationID}, {"Deduplication ID", m.DedupID}, {"Reply to", m.ReplyTo},
+		{"Correlation ID", m.CorrelationID}, {"Deduplication ID", m.DedupID}, {"Reply to", m.ReplyTo}, {"Replay of", m.ReplayOf},
 	} {
 		if x.Value != "" {
 			d.Headers = append(d.Headers, headerRow{x.Name, shown(x.Value)})

@@ -29,7 +29,7 @@ func (c *caller) lookUpNames(ctx context.Context) words.Names {
 		}
 		lookups++
 		conn, err := c.connected(ctx)
-		if err != nil || lacksVersion3(ctx, c) {
+		if err != nil {
 			return ""
 		}
 		e, err := conn.Exchange(ctx, hashed)

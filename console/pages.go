@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -95,10 +96,10 @@ func withoutQuotes(err error) string {
 }
 
 // reason returns the text of an error as a page shows it.
-func reason(text string) string { return shown(strings.ReplaceAll(text, "ferry: ", "")) }
+func reason(text string) string { return shown(errtext.Plain(text)) }
 
 func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v view) {
-	if v.Nav = nav(r.URL.Path); v.Nav == "messages" {
+	if v.Nav = nav(r.URL.Path); v.Nav == "messages" || v.Nav == "histories" {
 		v.Nav = "queues"
 	}
 	var b bytes.Buffer

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -33,6 +33,8 @@ type queueData struct {
 	DeadRoute exchangeLink
 	Clients   clientList
 	Bindings  bindingList
+	Kept      *keptSection
+	Replays   []replayRow // into it
 
 	Policy, OperatorPolicy string
 	FromPolicy             string // the settings that they have set
@@ -58,13 +60,13 @@ func (c *caller) settingsOf(info *client.QueueInfo, fromPolicy ...string) (all [
 			continue
 		case drops && info.Rules.KeepRejected:
 			value = "only overflow: rejected and failed messages are kept"
-		case s.Kind == settings.Switch && s.Get(q) == s.DefaultValue():
+		case s.Kind == settingtable.Switch && s.Get(q) == s.DefaultValue():
 			value = "off"
-		case s.Kind == settings.Switch:
+		case s.Kind == settingtable.Switch:
 			value = "on"
-		case s.Kind == settings.Name && vhost.Of(info.Name).Has(value):
+		case s.Kind == settingtable.Name && vhost.Of(info.Name).Has(value):
 			value = c.names.Label(value)
-		case s.Kind == settings.Name && value != "":
+		case s.Kind == settingtable.Name && value != "":
 			value = c.title(value)
 		case s.Flag == "retry-base" && q.Retry.Base > q.Retry.Max:
 			value += ", but --retry-max limits each delay to " + q.Text("retry-max")
@@ -84,14 +86,17 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
+	if q.History != nil {
+		return c.historyView(r.Context(), *q.History), nil
+	}
 	d := queueData{QueueInfo: q, Settings: c.settingsOf(&q), Schedules: countSchedules(r.Context(), c, name)}
 	now := c.sampler.last().measure(&q)
-	d.State, d.Waiting = now.State(), now.Waiting()
+	d.State, d.Waiting = now.Shown(), now.Waiting()
 	if d.Charts, err = chartsOf(r, c.sampler, name); err != nil {
 		return view{}, err
 	}
 	drops, err := conn.Drops(r.Context(), name)
-	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+	if err != nil {
 		return view{}, err
 	}
 	if d.Drops, err = arrange(r, dropsTable, drops, false); err != nil {
@@ -114,7 +119,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
-	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) {
+	if q.DeadLetter != "" && q.Topic == "" {
 		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
 	}
 	d.Clients.Missing = []string{"you lack the right “look” on this queue"}
@@ -125,6 +130,10 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		d.Reasons, d.Clients = e.Reasons, consumersOf(r, conn, name)
 		c.offerClose(d.Clients.Rows)
+	}
+	d.Replays = c.replayRows(q.Replay)
+	if q.DeadLetter != "" && q.Settings.Durability == client.DurabilityDisk {
+		d.Kept = c.keptSectionOf(r.Context(), name, false)
 	}
 	return view{Page: "queue", Title: c.heading(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

@@ -168,6 +168,9 @@ func resumeGroup(t *task) (outcome, error) {
 
 // messagesIn returns the number of all messages of a queue.
 func messagesIn(q *client.QueueInfo) uint64 {
+	if q.History != nil {
+		return q.History.Messages
+	}
 	return q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked
 }
 

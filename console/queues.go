@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -22,7 +23,7 @@ func (q *queueRow) native() string { return q.Name }
 func queueTable(order string) table.Layout[queueRow] {
 	return table.Layout[queueRow]{Default: order, Columns: map[string]table.Column[queueRow]{
 		"name":      table.Text(func(q *queueRow) string { return q.Label() }),
-		"state":     table.Text(func(q *queueRow) string { return q.State().Text }),
+		"state":     table.Text(func(q *queueRow) string { return string(q.State()) }),
 		"ready":     table.Number(func(q *queueRow) uint64 { return q.Ready }),
 		"leased":    table.Number(func(q *queueRow) uint64 { return q.Leased }),
 		"waiting":   table.Number(func(q *queueRow) uint64 { return q.Waiting() }),
@@ -56,7 +57,7 @@ func queueRows(s *sample, text string) (rows []queueRow, leftOut int) {
 // payment passes its dead letters on.
 func (s *sample) awaitsLetters(q status.Queue) bool {
 	name, suffixed := strings.CutSuffix(q.AMQPName, api.DeadLetterSuffix)
-	if !suffixed || q.State() != status.Empty || q.Consumers > 0 {
+	if !suffixed || q.State() != health.Empty || q.Consumers > 0 {
 		return false
 	}
 	source := s.queue(vhost.Of(q.Name).Map(name))

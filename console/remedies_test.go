@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // threeNodes returns the state that n1 reports. Each node is + (healthy), ~ (connected, but
@@ -20,7 +21,7 @@ func threeNodes(leader, nodes string) status.Cluster {
 	for i, name := range []string{"n1", "n2", "n3"} {
 		m := client.MemberInfo{Node: name, ServerID: name + "-0a", Voter: true, Healthy: nodes[i] == '+'}
 		if nodes[i] != '-' {
-			m.MachineVersion = 3
+			m.MachineVersion = api.VersionServed
 		}
 		g.Members = append(g.Members, m)
 	}
@@ -49,6 +50,7 @@ func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	stuck.Groups[0].Warnings = []string{"not_committing"}
 	unfit := threeNodes("n1", "++~")
 	unfit.Groups[0].Members[2].Unfit = "its log is ahead"
+	replaced.Groups[0].Members[2].Lost = true
 	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
 	for want, c := range map[string]status.Cluster{
 		"Node n1 is connected, but not in step":  threeNodes("n1", "~~~"),

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // request returns the answer of a console without a browser. With a form, it is a POST.
@@ -30,19 +31,6 @@ func request(c *console.Console, path string, form url.Values) *httptest.Respons
 	w := httptest.NewRecorder()
 	c.ServeHTTP(w, r)
 	return w
-}
-
-func TestPagesSayThatTheyNeedMachineVersion3(t *testing.T) {
-	t.Parallel()
-	conn := doortest.Start(t, "--machine-version", "2").Conn
-	c := console.New(console.Options{Conn: conn, Write: true})
-	defer c.Close()
-	for _, path := range []string{"exchanges", "exchanges/amq.direct", "schedules"} {
-		page := request(c, path, nil)
-		assert.Equal(t, http.StatusOK, page.Code, path)
-		assert.Contains(t, page.Body.String(), "need machine version 3", path)
-		assert.NotContains(t, page.Body.String(), "/console/do/", path)
-	}
 }
 
 // hookedConn calls a function before each write.
@@ -63,8 +51,7 @@ func TestSettingsKeepAChangeThatIsMadeWhileTheOptionsAreSaved(t *testing.T) {
 	require.NoError(t, other.CreateQueue(ctx, "jobs", client.QueueSettings{}))
 	meanwhile := sync.OnceFunc(func() {
 		assert.NoError(t, other.CreateQueue(ctx, "failed-jobs", client.QueueSettings{}))
-		//lint:ignore SA1019 programs use it
-		assert.NoError(t, other.UpdateQueue(ctx, "jobs", client.QueueSettings{MaxMessages: 77}))
+		assert.NoError(t, other.ChangeQueue(ctx, "jobs", client.QueueChange{Named: api.AllSettings, Settings: client.QueueSettings{MaxMessages: 77}}))
 	})
 	c := console.New(console.Options{Write: true, Conn: node.Connect(client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/history"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -101,7 +102,7 @@ func (t *totals) add(q status.Queue) {
 	if q.IsDeadLetters() {
 		return
 	}
-	t.Ready, t.Leased, t.Waiting = t.Ready+less(q.Ready, q.Letters()), t.Leased+q.Leased, t.Waiting+q.Waiting()
+	t.Ready, t.Leased, t.Waiting = t.Ready+q.Ready-min(q.Ready, q.Letters()), t.Leased+q.Leased, t.Waiting+q.Waiting()
 	t.Consumers, t.In, t.Out = t.Consumers+q.Connected(), t.In+q.In, t.Out+q.Out
 	t.Failing += q.Failing
 	if q.Ready > q.Letters() {
@@ -407,7 +408,7 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	if next.cluster, err = status.ClusterOf(ctx, conn); err != nil {
 		return nil, err
 	}
-	if next.cluster.HasVersion6() && len(next.missing) == 0 {
+	if len(next.missing) == 0 {
 		next.traffic = readTraffic(ctx, conn, last)
 		next.took += time.Since(next.traffic.at)
 	}
@@ -449,7 +450,7 @@ func (s *sampler) seesAll(ctx context.Context, conn *client.Conn, last *sample) 
 	if last != nil && !last.seesAll {
 		return false
 	}
-	for _, err := range conn.ConnectionsOf(ctx, access.AdminUser, client.Stale()) {
+	for _, err := range conn.Internal().ConnectionsOf(ctx, access.AdminUser, client.Stale()) {
 		return !errors.Is(err, client.ErrDenied)
 	}
 	return true
@@ -475,13 +476,10 @@ func (s *sampler) add(last, next *sample) {
 			before = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
 		q.Age = ageOf(q.QueueInfo, next.at)
-		if before != nil && before.Incarnation == q.Incarnation && next.at.After(last.at) {
-			seconds := float32(next.at.Sub(last.at).Seconds())
-			q.In, q.Out = float32(less(q.Published, before.Published))/seconds, float32(less(q.Acked, before.Acked))/seconds
-			q.Failing = float32(less(q.Failed, before.Failed)) / seconds
-			// The counters of the other ways out overlap, so the backlog tells how many messages have left.
-			left := less(status.Queue{QueueInfo: before}.Backlog()+less(q.Published, before.Published), q.Backlog())
-			q.Left, q.Rated = max(q.Out, float32(left)/seconds), true
+		if before != nil && before.Incarnation == q.Incarnation {
+			r, known := health.CountersOf(q.QueueInfo).Since(health.CountersOf(before), next.at.Sub(last.at))
+			q.In, q.Out, q.Rated = float32(r[health.Published]), float32(r[health.Acked]), known
+			q.Failing, q.Left = float32(r[health.Failed]), float32(r[health.Left])
 		}
 		next.totals.add(*q)
 		s.finder.Note(q.QueueInfo, before, next.at)
@@ -509,9 +507,6 @@ func (s *sampler) add(last, next *sample) {
 	t := &next.totals
 	s.total.Add(history.Point{In: t.In, Out: t.Out, Failed: t.Failing, Backlog: float32(t.Ready + t.Leased + t.Waiting), Age: float32(t.Age.Seconds())}, next.at)
 }
-
-// less returns how much a counter has grown. It can be smaller after a restart of the node.
-func less(now, before uint64) uint64 { return now - min(now, before) }
 
 // room reports whether a queue may get a history, and drops the one that was idle longest. The
 // caller holds s.mu.

@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,12 +40,9 @@ func TestAChartHasALineForFailedAttempts(t *testing.T) {
 		s.now = next
 	}
 	for _, queue := range []string{"orders", ""} {
-		for version, want := range map[int]bool{5: false, 6: true} {
-			s.now.cluster.Groups = []client.GroupInfo{{MachineVersion: version}}
-			set, err := chartsOf(httptest.NewRequest("GET", "/", nil), s, queue)
-			require.NoError(t, err)
-			require.Equal(t, want, strings.Contains(string(set.Charts[0]), `<span class="failures">failed 7`), set.Charts[0])
-		}
+		set, err := chartsOf(httptest.NewRequest("GET", "/", nil), s, queue)
+		require.NoError(t, err)
+		require.Contains(t, string(set.Charts[0]), `<span class="failures">failed 7`)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 // awaitPage returns a page, without its escapes, when it has all the texts.
@@ -41,7 +42,8 @@ func TestPagesShowAnSNSTopic(t *testing.T) {
 
 	c := console.New(console.Options{Conn: node.Conn})
 	defer c.Close()
-	require.NotContains(t, strings.ToLower(awaitPage(t, c, "", "“audit” is 100 % full")), "unroutable")
+	require.NotContains(t, awaitPage(t, c, "", "“audit” is 100 % full", "1 unroutable message", "the filter of no subscription"), "routing key")
+	require.NotContains(t, awaitPage(t, c, "exchanges/events", "1 message passed no filter"), "Bind “")
 	awaitPage(t, c, "trace?find="+id, `Last seen in <a href="/console/queues/audit">`)
 	awaitPage(t, c, "queues/paid", "subscription audit, which is full")
 	awaitPage(t, c, "topics", `<a href="/console/exchanges">Exchanges</a> lists 1 SNS topic.`)
@@ -50,6 +52,8 @@ func TestPagesShowAnSNSTopic(t *testing.T) {
 		awaitPage(t, c, path, "SNS subscription", `{"kind":["<img>"]}`, "filter on the body", "raw delivery")
 		require.NotContains(t, request(c, path, nil).Body.String(), "<img>")
 	}
+	require.NoError(t, node.Conn.DeleteQueue(t.Context(), "paid"))
+	require.Regexp(t, `>queue paid<[^\n]*?>no queue<`, awaitPage(t, c, "exchanges/events", ">no queue<"))
 }
 
 func TestPagesShowTheDropsOfAStoppedSNSSubscription(t *testing.T) {
@@ -62,7 +66,9 @@ func TestPagesShowTheDropsOfAStoppedSNSSubscription(t *testing.T) {
 	require.NoError(t, maker.Bind(ctx, client.Binding{Source: "events", Destination: "paid", Key: key}))
 	node.SetUser(access.User{Name: "maker"})
 	tx := node.Conn.NewTx()
-	tx.Route(client.Route{Exchange: "events", Keys: []string{key}})
+	first := client.Route{Exchange: "events", Keys: []string{key}}
+	client.Internal{}.MarkRoute(&first, routed.First)
+	tx.Route(first)
 	_, err = tx.Commit(ctx)
 	require.NoError(t, err)
 
@@ -91,4 +97,14 @@ func TestPagesSayThatABindingIsNoSNSSubscription(t *testing.T) {
 	require.NotContains(t, awaitPage(t, c, "do/bind?exchange=amq.topic", "Routing key"), "SNS")
 	node.Subscribe(topic, "audit")
 	awaitPage(t, c, "exchanges/events", ">queue paused<")
+}
+
+func TestPagesNameAnInvalidSNSFilter(t *testing.T) {
+	t.Parallel()
+	node := doortest.Start(t)
+	node.Restore("../protocols/sqs/testdata/invalid-filters.backup")
+	c := console.New(console.Options{Conn: node.Conn})
+	defer c.Close()
+	awaitPage(t, c, "", "Topic broken, queue payment", "Topic copied, queue loyalty")
+	require.NotContains(t, awaitPage(t, c, "exchanges/broken", ">invalid filter<", "array of values"), ">works<")
 }

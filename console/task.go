@@ -25,6 +25,8 @@ type task struct {
 	back *url.URL // the page with the button
 	// losses are what the input would delete. The action has stopped, so that its form can ask first.
 	losses []string
+	// counted is what a replay would publish. The action has stopped likewise.
+	counted *replayCount
 }
 
 // outcome is the result of an action that was done.
@@ -45,6 +47,9 @@ var (
 	errReadOnly = &Refusal{Status: http.StatusForbidden, Reason: "This console is read-only. Start it with --console write to change something."}
 	errNoRight  = &Refusal{Status: http.StatusForbidden, Reason: "You lack a right that this action needs."}
 )
+
+// errNextStep shows the form again, with a result that the user must read before the action runs.
+var errNextStep = errors.New("the form has a further step")
 
 func newTask(c *caller, r *http.Request, a *action, values url.Values) (*task, error) {
 	if !c.console.o.Write {
@@ -147,7 +152,12 @@ func attempt(c *caller, r *http.Request, a *action) (t *task, result outcome, er
 func (t *task) failed(name string, failure error) view {
 	v := view{Page: "failure", Title: actions[name].label, Failure: reason(failure.Error())}
 	if ask := actions[name].ask; t != nil && ask != nil {
-		if f, err := ask(t); err == nil {
+		switch f, err := ask(t); {
+		case errors.Is(failure, errNextStep) && err != nil:
+			failure, v.Failure = err, reason(err.Error())
+		case errors.Is(failure, errNextStep):
+			return t.page(name, f.Keep(t.Input, form.Mistakes{}))
+		case err == nil:
 			v = t.page(name, f.Keep(t.Input, failure))
 		}
 	}

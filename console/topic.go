@@ -18,6 +18,7 @@ type topicData struct {
 	Subject       string
 	Subscriptions list[subscriptionRow]
 	Schedules     int
+	Kept          *keptSection
 	Mistake       string // in Subject
 }
 
@@ -59,6 +60,9 @@ func (c *caller) topic(r *http.Request) (view, error) {
 	}
 	for i, s := range d.Subscriptions.Rows {
 		d.Subscriptions.Rows[i].Offers = c.offers(url.Values{"queue": {s.Name}}, "delete")
+	}
+	if t.Durability == client.DurabilityDisk {
+		d.Kept = c.keptSectionOf(r.Context(), name, false)
 	}
 	v := view{Page: "topic", Title: shown(name), Live: true, Offers: c.offers(url.Values{"topic": {name}}, "publish", "subscribe", "topic-delete"), Data: d}
 	if err := client.CheckSubject(d.Subject); err != nil && d.Subject != "" {

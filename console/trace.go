@@ -108,6 +108,7 @@ type traceData struct {
 	ID        string
 	Timeline  timeline
 	Held      []heldRow
+	Kept      []keptRow
 	Findings  []finding.Finding // of Timeline.Holding
 	Groups    []groupRow        // likewise
 	Mistake   string
@@ -119,6 +120,12 @@ type traceData struct {
 }
 
 type heldRow struct{ ID, Path, Text string }
+
+type keptRow struct {
+	search.Kept
+	Path   string
+	Offers []offer
+}
 
 // trace is the page of the search box. It is not live, because each search goes into the audit log.
 func (c *caller) trace(r *http.Request) (view, error) {
@@ -144,7 +151,7 @@ func (c *caller) trace(r *http.Request) (view, error) {
 	if o.AllQueues && d.Coverage.Next != nil {
 		next := d.Coverage.Next
 		d.Further = Path + "trace?" + url.Values{"find": {d.ID}, "queues": {"all"}, "from": {next.Queue}, "after": {strconv.FormatUint(next.After, 10)}}.Encode()
-		d.Continues = len(found.Held) == 0 && len(d.Coverage.Failures) == 0
+		d.Continues = found.Found() == 0 && len(d.Coverage.Failures) == 0
 	}
 	if len(d.Timeline.Holding) == 0 {
 		return v, nil
@@ -203,6 +210,9 @@ func (c *caller) showFound(d *traceData, r *search.Result) {
 		h := &r.Held[i]
 		paths[h.ID], holding = messagePath(h.Queue, h.ID.String()), append(holding, h.Queue)
 		d.Held = append(d.Held, heldRow{h.ID.String(), paths[h.ID], views.HeldText(h, c.title)})
+	}
+	for _, k := range r.Kept {
+		d.Kept = append(d.Kept, keptRow{k, messagePath(client.HistoryName(k.Source), k.ID.String()), replayOffers(c, k.Source, k.ID)})
 	}
 	slices.Sort(holding)
 	d.Timeline.Holding = slices.Compact(holding)

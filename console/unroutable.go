@@ -18,6 +18,8 @@ func (s *sample) withoutRepaired(ctx context.Context, conn *client.Conn) (open [
 			case errors.Is(err, client.ErrNotFound):
 				_, err = conn.Topic(ctx, u.Name)
 				u.Page, u.Missing = "", errors.Is(err, client.ErrNotFound)
+			case err == nil && status.IsSNSTopic(&e):
+				u.SNS = true
 			case err == nil:
 				var repaired bool
 				if repaired, u.Checked = checkRepair(ctx, conn, &e, u); repaired {

@@ -82,8 +82,13 @@ func TestAFindingOfUnroutableMessagesEndsOnlyOnEvidence(t *testing.T) {
 	blind := node.Connect(client.WithCredentials(node.Credentials(node.AddUser(&access.User{Name: "blind", Consume: all, Manage: all, Publish: all}))))
 	c := console.New(console.Options{Conn: blind})
 	defer c.Close()
-	page := awaitPage(t, c, "", "“keyed” has dropped 1", "“last” has dropped 1")
-	assert.False(t, strings.Contains(page, "“fan”") || strings.Contains(page, "“all”"), "they were repaired before the console began")
+	var page string
+	require.EventuallyWithT(t, func(t *assert.CollectT) { // a sample that runs out of time cannot see the repairs
+		page = html.UnescapeString(request(c, "", nil).Body.String())
+		assert.Contains(t, page, "“keyed” has dropped 1")
+		assert.Contains(t, page, "“last” has dropped 1")
+		assert.NotRegexp(t, "“(fan|all)”", page, "they were repaired before the console began")
+	}, time.Minute, 100*time.Millisecond)
 
 	bind("keyed", "wrong")
 	bind("last", "")

@@ -30,6 +30,11 @@ func (s *Setup) AMQPSteps() []Step {
 	if s.Settings.Durability != client.DurabilityMemory {
 		steps = s.policySteps()
 	}
+	if h := s.History(); h != nil && s.Topic() != "" {
+		steps = append(steps, Step{"When the exchange is declared, keep its history.", h.command("EXCHANGE")})
+	} else if h != nil {
+		steps = append(steps, Step{"When the queue is declared, keep its history.", h.command(s.Queue)})
+	}
 	for _, text := range s.programSteps() {
 		steps = append(steps, Step{Text: text})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 )
 
@@ -49,13 +50,13 @@ func optionOf(s *settings.Setting, q *settings.Queue) Option {
 	v := s.Get(q)
 	o := Option{Flag: s.Flag, Value: s.Format(v), field: s.Go}
 	switch {
-	case s.Kind == settings.Switch:
+	case s.Kind == settingtable.Switch:
 		o.Value, o.code = "", "true"
-	case s.Kind == settings.Duration:
+	case s.Kind == settingtable.Duration:
 		o.Value, o.code = durationText(v.(time.Duration)), durationCode(v.(time.Duration))
-	case s.Kind == settings.Size:
+	case s.Kind == settingtable.Size:
 		o.code = sizeCode(v.(uint64))
-	case s.Kind == settings.Word: // such as client.GroupPark
+	case s.Kind == settingtable.Word: // such as client.GroupPark
 		prefix, _, _ := strings.Cut(s.Flag, "-")
 		o.code = constant(prefix, fmt.Sprint(s.In(q)))
 	case o.Value == s.None: // such as client.FailureLimitUnlimited
@@ -116,8 +117,15 @@ func (s *Setup) ShardHint() string {
 		s.Queue, remedy.Ferry("shard assign", "SHARD", s.Topic()))
 }
 
-// Commands returns the commands that create the queue, and its topic if it has one.
+// Commands returns the commands that create the queue, and its topic and history if it has them.
 func (s *Setup) Commands() []string {
+	if h := s.History(); h != nil {
+		return append(s.queueCommands(), h.command(h.Source))
+	}
+	return s.queueCommands()
+}
+
+func (s *Setup) queueCommands() []string {
 	set, topic := s.split()
 	if s.Topic() == "" {
 		return []string{withOptions(remedy.Ferry("queue create", s.Queue), s.Options())}

@@ -24,7 +24,7 @@ func shop() Needs {
 
 func choose(t *testing.T, n Needs) *Setup {
 	t.Helper()
-	s, err := Choose("checkout", n)
+	s, err := Plan("checkout", n)
 	require.NoError(t, err)
 	return s
 }
@@ -32,8 +32,8 @@ func choose(t *testing.T, n Needs) *Setup {
 func TestShop(t *testing.T) {
 	s := choose(t, shop())
 	require.Equal(t, client.QueueSettings{
-		MaxMessages: 1_500_000, MaxBytes: 3 << 30, FailureLimit: 17, DLQMessages: 100_000,
-		Dedup: 10 * time.Minute, DedupCapacity: 700_000, Breaker: true,
+		MaxMessages: 1_900_000, MaxBytes: 4 << 30, FailureLimit: 17, DLQMessages: 100_000,
+		Dedup: 10 * time.Minute, DedupCapacity: 900_000, Breaker: true,
 	}, s.Settings)
 	require.Equal(t, 32, s.Processes*s.Concurrency)
 	f := s.Forecast()
@@ -70,7 +70,7 @@ func TestMistakes(t *testing.T) {
 		n := shop()
 		change(&n)
 		requireWithin(t, time.Second, want, func() {
-			_, err := Choose("checkout", n)
+			_, err := Plan("checkout", n)
 			require.ErrorContains(t, err, want)
 		})
 	}
@@ -237,7 +237,7 @@ func TestAnyNeeds(t *testing.T) {
 		var f Forecast
 		var err error
 		requireWithin(t, 5*time.Second, n, func() {
-			if s, err = Choose("q", n); err == nil {
+			if s, err = Plan("q", n); err == nil {
 				f = s.Forecast()
 			}
 		})
@@ -392,12 +392,12 @@ func TestPatterns(t *testing.T) {
 	require.Greater(t, valid, 30)
 }
 
-func TestOnlyThePublishedThroughputNamesItsDisk(t *testing.T) {
+func TestOnlyThePublishedThroughputNamesItsSource(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler = 40_000, time.Millisecond
-	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 66,600 on a local disk")
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 15,800 through AMQP in three zones")
 	n.Size = 2048
-	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 33,300, estimated from 66,600 of 1 KiB on a local disk")
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 7,900, estimated from 15,800 of 1 KiB through AMQP in three zones")
 	n.Size, n.Throughput = 1024, 50_000
 	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 50,000. Measure")
 }

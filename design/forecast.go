@@ -92,7 +92,7 @@ func (s *Setup) Forecast() Forecast {
 	if messages == 0 {
 		messages = float64(f.Backlog.Most)
 	}
-	dead := min(float64(s.Settings.DLQMessages), n.deadLetters()*s.reserve())
+	dead := min(float64(s.Settings.DLQMessages), n.deadLetters()*headroom)
 	each, failed := float64(waitingBytes), dead
 	if n.DownstreamAway > 0 && !s.Settings.Breaker {
 		each, failed = retryBytes, dead+messages
@@ -103,12 +103,17 @@ func (s *Setup) Forecast() Forecast {
 	}
 	details := min(failed*detailBytes, detailsMax)
 	groups := min(float64(n.Groups), messages)
-	f.Memory = nodeMemory + whole(memoryFactor*(messages*each+dead*deadBytes+details+groups*groupBytes+float64(s.Settings.DedupCapacity)*dedupBytes))
+	memory := messages*each + dead*deadBytes + details + groups*groupBytes + float64(s.Settings.DedupCapacity)*dedupBytes
+	disk := diskFactor * (messages + dead) * float64(n.Size+diskBytes)
+	if h := s.History(); h != nil {
+		memory, disk = withHistory(memory, h.Settings.MaxMemory), withHistory(disk, h.Settings.MaxBytes)
+	}
+	f.Memory = nodeMemory + whole(memoryFactor*memory)
 	if s.Settings.Durability == client.DurabilityMemory {
 		f.Memory += memoryLog
 	}
 	f.Memory = max(f.Memory, sizeFactor*n.Size)
-	f.Disk = nodeDisk + whole(diskFactor*(messages+dead)*float64(n.Size+diskBytes))
+	f.Disk = nodeDisk + whole(disk)
 	f.Network = whole(n.highest() * float64(n.Size) * float64(n.Nodes))
 	f.Traffic, f.DiskWrites = s.traffic(&n), s.diskWrites(&n)
 	f.Warnings = s.warnings(&n, &f)
@@ -220,13 +225,15 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 		durationText(lease))
 	warn(f.Backlog.Refused > 0, WarnLimit, "%s messages do not fit into the queue in an outage of %s: %s",
 		Number(float64(f.Backlog.Refused)), durationText(f.Backlog.Outage), overflowText(set.Overflow))
-	warn(f.Memory > n.Memory, WarnMemory, "each node needs about %s of memory for a full queue, and has %s", bytesize.Bytes(f.Memory).Rounded(), bytesize.Bytes(n.Memory).Rounded())
+	full := "a full queue"
+	if n.History > 0 {
+		full += " and its history"
+	}
+	warn(f.Memory > n.Memory, WarnMemory, "each node needs about %s of memory for %s, and has %s", bytesize.Bytes(f.Memory).Rounded(), full, bytesize.Bytes(n.Memory).Rounded())
 	ids := n.published(set.Dedup)
 	warn(set.Dedup > 0 && ids > float64(set.DedupCapacity), WarnDedup, "%s messages are published within the deduplication window of %s, and it has %s IDs (at most %s): more are refused. A window of %s would do",
 		Number(ids), durationText(set.Dedup), Number(float64(set.DedupCapacity)), Number(client.MaxDedupCapacity), About(s.dedupWindowThatFits(n)))
-	if s.planned {
-		s.warnNearLimits(warn, n, f)
-	}
+	s.warnNearLimits(warn, n, f)
 	possible, source := n.Throughput, n.throughputSource()
 	if n.Size > 1024 {
 		possible, source = possible*(1024/float64(n.Size)), ", estimated from "+Number(possible)+" of 1 KiB"+source

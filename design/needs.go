@@ -32,6 +32,7 @@ type Needs struct {
 	WaitP99        time.Duration // 99 % of the messages must be delivered within this time
 	Drain          time.Duration // time until the backlog of an outage must be gone
 	TTL            time.Duration // time after which a message is worthless; 0: never
+	History        time.Duration // for which messages can be replayed, also after their ack; 0: not at all
 
 	Groups  int     // message groups; 0: none
 	Hottest float64 // share of the messages that belong to the largest group; 0: all groups are equal
@@ -56,13 +57,9 @@ func Defaults() Needs {
 	return Needs{
 		Size: 1024, Failures: 0.01, Rejected: 0.001,
 		ConsumersAway: time.Hour, DownstreamAway: 30 * time.Minute, WaitP99: time.Second, Drain: 2 * time.Hour,
-		Nodes: 3, Memory: 16 << 30, Throughput: localThroughput, Answers: DefaultAnswers(),
+		Nodes: 3, Memory: 16 << 30, Throughput: AssumedThroughput, Answers: DefaultAnswers(),
 	}
 }
-
-// localThroughput was measured for three nodes on one machine. It is the released value of Defaults and of
-// --throughput, but the command and the console replace it by AssumedThroughput.
-const localThroughput = 66_600
 
 // Bounds of needs.
 const (
@@ -113,6 +110,12 @@ func (n *Needs) Validate() error {
 	}
 	if n.TTL != 0 {
 		all = append(all, within("ttl", n.TTL, time.Second, client.MaxTTL, durationText))
+	}
+	if n.History != 0 {
+		all = append(all, within("history", n.History, time.Second, client.MaxTTL, durationText))
+	}
+	if n.History != 0 && n.Durability == client.DurabilityMemory {
+		all = append(all, mistake("history", "a memory queue cannot have one: use --durability disk"))
 	}
 	all = append(all, n.groupMistake())
 	if err := errors.Join(all...); err != nil {
@@ -217,13 +220,13 @@ func (n *Needs) Fields() []Field {
 		{"wait-p99", "99 % of the messages must be delivered within this time", period(&n.WaitP99)},
 		{"drain", "time until the backlog of an outage must be gone", period(&n.Drain)},
 		{"ttl", "time after which a message is worthless", period(&n.TTL)},
+		{"history", "how long messages are kept for a replay, also after their ack, like 7d", period(&n.History)},
 		{"groups", "number of message groups, such as customers whose messages must stay in order", count(&n.Groups)},
 		{"hottest", "share of the messages that belong to the largest group (default: all groups are equal)", share(&n.Hottest)},
 		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
 		{"nodes", "nodes of the cluster, or of the queue's shard", count(&n.Nodes)},
 		{"memory", "memory of each node", size(&n.Memory)},
-		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; unless you give it, warnings assume " +
-			Number(AssumedThroughput) + ", the figure for AMQP in three zones", number(&n.Throughput)},
+		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e; the default is the figure for AMQP in three zones", number(&n.Throughput)},
 	}
 	return append(all, n.Answers.Fields()...)
 }

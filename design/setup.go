@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Setup is a queue with its consumers. Plan and Choose return one. Its fields may be changed before
+// Setup is a queue with its consumers. Plan returns one. Its fields may be changed before
 // Forecast is called, to see what other settings would lead to.
 type Setup struct {
 	Queue       string
@@ -27,8 +26,6 @@ type Setup struct {
 	AMQPName string // of the queue in its vhost; it is needed only if Queue ends with a hash
 
 	DispatchQuota api.Rate // a dispatch rate per minute or hour, in place of that in Settings
-
-	planned bool // Plan has made it
 }
 
 // Reason says why a value was chosen. Name is the flag of the value.
@@ -36,7 +33,7 @@ type Reason struct{ Name, Text string }
 
 // ReasonFor returns why a setting, named by its flag, or "handlers" has its value, or "".
 func (s *Setup) ReasonFor(name string) string {
-	for _, r := range slices.Backward(s.Reasons) {
+	for _, r := range s.Reasons {
 		if r.Name == name {
 			if name == "handlers" && s.hasDispatchRate() {
 				return "without the dispatch rate, " + r.Text
@@ -59,18 +56,17 @@ const (
 	processHandlers = 8 // of a process, unless there would be more than this number of processes
 	processesUsual  = 8
 
-	backlogMargin = 1.25               // of the limit, beyond the largest expected backlog
-	limitMin      = 1000               // messages
-	bytesMin      = 16 << 20           // room for several messages of 1 MiB
-	deadFor       = 3 * 24 * time.Hour // until an operator handles dead letters: a long weekend
-	dedupMargin   = 1.1
-	leaseFactor   = 5   // of the lease, beyond the time of the slowest handlers
-	breakerShare  = 0.6 // of failures; with more, a breaker cannot tell them from an outage
+	limitMin     = 1000               // messages
+	bytesMin     = 16 << 20           // room for several messages of 1 MiB
+	deadFor      = 3 * 24 * time.Hour // until an operator handles dead letters: a long weekend
+	leaseFactor  = 5                  // of the lease, beyond the time of the slowest handlers
+	breakerShare = 0.6                // of failures; with more, a breaker cannot tell them from an outage
 )
 
-// Choose returns the settings and the number of handlers that a queue needs. The settings are the same in
-// every release, so a program can pass them to CreateQueue at each start. For a new queue, prefer Plan.
-func Choose(queue string, n Needs) (*Setup, error) {
+// Plan returns the settings and the number of handlers that a queue needs. Its limits are so high that the peak
+// raises none of the warnings that come before a limit. Where no setting achieves that, the forecast has
+// WarnNearLimit. The settings can change from one release to the next, so create the queue with CreateQueueIfMissing.
+func Plan(queue string, n Needs) (*Setup, error) {
 	s := &Setup{Queue: queue, Needs: n}
 	if err := errors.Join(s.nameMistake(), n.Validate()); err != nil {
 		return nil, err
@@ -79,7 +75,6 @@ func Choose(queue string, n Needs) (*Setup, error) {
 	s.Needs.Answers = n.Answers
 	s.chooseRetries(&n)
 	s.chooseHandlers(&n)
-	s.chooseLimits(&n)
 	if n.TTL > 0 {
 		s.Settings.TTL = n.TTL
 		s.because("ttl", "a message is worthless after this time")
@@ -92,6 +87,7 @@ func Choose(queue string, n Needs) (*Setup, error) {
 		s.Settings.Fair = true
 		s.because("fair", "customers take turns")
 	}
+	s.chooseLimits(&n)
 	return s, nil
 }
 
@@ -99,6 +95,9 @@ func Choose(queue string, n Needs) (*Setup, error) {
 func (s *Setup) nameMistake() error {
 	if strings.HasSuffix(s.Queue, api.DeadLetterSuffix) || strings.HasPrefix(s.Queue, "$") || len(cmp.Or(s.Topic(), s.Queue)) > api.MaxNameBytes {
 		return fmt.Errorf("%s: a name has at most %d characters, and neither begins with $ nor ends with %s", s.Queue, api.MaxNameBytes, api.DeadLetterSuffix)
+	}
+	if s.Needs.History != 0 && len(cmp.Or(s.Topic(), s.Queue)) > api.MaxHistorySourceBytes {
+		return mistake("history", "its queue or topic has a name of at most %d characters", api.MaxHistorySourceBytes)
 	}
 	return client.CheckName(s.Queue)
 }
@@ -155,6 +154,9 @@ func (s *Setup) chooseHandlers(n *Needs) {
 	}
 	processes := min(max(2, ceil(handlers, processHandlers)), processesUsual)
 	s.arrange(handlers, max(processes, ceil(handlers, client.MaxConcurrency)))
+	for float64(s.Prefetch)*float64(n.Size)*headroom > unackedBytes && 2*s.Processes <= api.MaxConsumersPerQueue {
+		s.Resize(2*s.Processes, 0, 0)
+	}
 	s.because("handlers", "%s", reason)
 }
 
@@ -192,23 +194,21 @@ func (s *Setup) Resize(processes, concurrency, prefetch int) {
 func ceil(n, by int) int { return (n + by - 1) / by }
 
 func (s *Setup) chooseLimits(n *Needs) {
-	set := &s.Settings
-	backlog := s.backlog(n, 0)
-	most := float64(backlog.Most)
-	set.MaxMessages = uint64(max(limitMin, roundUp(most*backlogMargin, 2)))
-	s.because("max-messages", "the backlog reaches %s messages in an outage of %s%s; a quarter more is a reserve",
-		Number(most), durationText(backlog.Outage), n.peakText())
+	set, backlog, busy := &s.Settings, s.backlog(n, 0), s.inProgress(n)
+	set.MaxMessages = uint64(max(limitMin, roundUp((float64(backlog.Most)+busy)*headroom, 2)))
 	set.MaxBytes = roundBytes(float64(set.MaxMessages) * float64(n.Size))
-	s.because("max-bytes", "that many messages of %s", sizeText(n.Size))
+	s.because("max-messages", "the backlog reaches %s messages in an outage of %s%s, beside %s in progress; half as many again are a reserve",
+		Number(float64(backlog.Most)), durationText(backlog.Outage), n.peakText(), Number(math.Ceil(busy)))
+	s.because("max-bytes", "%s messages of %s", Number(float64(set.MaxMessages)), sizeText(n.Size))
 
 	dead := n.deadLetters()
-	set.DLQMessages = deadLetterLimit(dead)
+	set.DLQMessages = deadLetterLimit(dead * headroom)
 	s.because("dlq-max-messages", "%s dead letters in %d days, if %s of the messages can never succeed", Number(dead), deadFor/(24*time.Hour), shareText(n.Rejected))
 
 	if n.DedupWindow > 0 {
 		set.Dedup = n.DedupWindow
 		ids := n.published(n.DedupWindow)
-		set.DedupCapacity = dedupCapacity(ids * dedupMargin)
+		set.DedupCapacity = dedupCapacity(ids * headroom)
 		s.because("dedup-window", "a producer may publish a message again for so long")
 		s.because("dedup-capacity", "%s messages are published in that time at most", Number(ids))
 	}

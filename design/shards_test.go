@@ -10,7 +10,7 @@ import (
 )
 
 func warningsOfKind(t *testing.T, kind string, n Needs) (texts []string) {
-	s, err := Choose("web.hits", n)
+	s, err := Plan("web.hits", n)
 	require.NoError(t, err)
 	for _, w := range s.Forecast().Warnings {
 		if w.Kind == kind {
@@ -23,12 +23,12 @@ func warningsOfKind(t *testing.T, kind string, n Needs) (texts []string) {
 func TestMemoryQueueIsChosenOnlyOnRequestAndWarnedOf(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler, n.Loss, n.To = 10, time.Millisecond, LossSome, ToMany
-	s, err := Choose("hits", n)
+	s, err := Plan("hits", n)
 	require.NoError(t, err)
 	require.Equal(t, client.DurabilityDisk, s.Settings.Durability)
 
 	n.Durability = client.DurabilityMemory
-	s, err = Choose("hits", n)
+	s, err = Plan("hits", n)
 	require.NoError(t, err)
 	for _, command := range s.Commands() {
 		require.Contains(t, command, "--durability memory", "a subscription has the durability of its topic")
@@ -52,7 +52,7 @@ func TestShardsAreSuggestedIfOneIsNotEnough(t *testing.T) {
 func TestTopicKeepsItsNameAndIsAssignedToTheShardOfTheQueue(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler, n.To = 10, time.Millisecond, ToMany
-	s, err := Choose("web.views", n)
+	s, err := Plan("web.views", n)
 	require.NoError(t, err)
 	require.Equal(t, "web.views-events", s.Topic())
 	require.Contains(t, s.ShardHint(), "ferry shard assign SHARD web.views-events")

@@ -24,7 +24,7 @@ type Broker struct {
 	Conn *client.Conn // an open connection, to create queues and check results
 
 	URL     string // for client.Dial: ferry://127.0.0.1:PORT
-	AMQPURL string // for AMQP 0-9-1: amqp://guest:guest@127.0.0.1:PORT/
+	AMQPURL string // for AMQP 0-9-1 and 1.0: amqp://guest:guest@127.0.0.1:PORT/
 	HTTPURL string // for the HTTP API, and the endpoint for SQS, with any keys: http://127.0.0.1:PORT
 }
 

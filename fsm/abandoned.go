@@ -24,7 +24,7 @@ const causeAbandoned api.Cause = 254
 func (q *queue) reasonOfClose(sequence uint64, reason api.Reason) api.Reason {
 	l, _ := q.leased.Get(sequence)
 	labels := q.options.labels()
-	ordered := q.settings.Exclusive || q.isGroup(l.subqueue)
+	ordered := q.settings.Exclusive || q.isGroup(l.subqueue.get())
 	switch {
 	case reason == api.ReasonLeft && ordered:
 		return api.ReasonShutdown
@@ -73,7 +73,7 @@ func (s *view) placeOfLeft(q *queue, sequence uint64, m *message, delay int64) r
 // nextLasts reports whether a message without a TTL follows. It may still be leased,
 // because a closing worker returns its messages in order.
 func (q *queue) nextLasts(sequence uint64, m *message) bool {
-	at, next, ready := q.readyListOf(m.subqueue).front()
+	at, next, ready := q.readyListOf(m.subqueue.get()).front()
 	if later := q.leased.Iter(); later.Seek(sequence) && (!ready || later.Key() < at) {
 		return later.Value().expires.zero()
 	}

@@ -66,6 +66,7 @@ type HeldQueue struct {
 	Cause   api.Cause // api.CauseNone: no queue is held
 	Backlog Backlog   // with its dead letters
 	ForIDs  bool      // its deduplication IDs alone would hold it
+	Topic   bool      // it is a FIFO topic of SNS, which is only held ForIDs
 }
 
 // Client is the session of a publisher or a worker.
@@ -125,11 +126,14 @@ const (
 
 // limitAfter returns what the limits of a queue do once it has grown by one part in so many.
 func (s *view) limitAfter(q *queue, part uint64) limitEffect {
-	more := amount{1 + q.messageCount()/part, q.bytes/max(1, q.messageCount()) + q.bytes/part}
+	growth := func(bytes uint64) uint64 { return bytes/max(1, q.messageCount()) + bytes/part }
+	more := load{amount{1 + q.messageCount()/part, growth(q.bytes)}, growth(q.readyHeaders)}
+	atByteLimit := q.boundsBytes() && !q.rules().MaxReadyBytes.Allows(q.limitedBytes(q.readyLoad().plus(more)))
 	letters, hasLetters := s.queues.Get(q.deadLetter)
 	full := hasLetters && q.fitsAll(more.messages, more.bytes) != api.CauseNone
 	// A limit of ready messages does not bound a backlog of delayed ones.
-	readyFull := q.readyCause(more) != api.CauseNone && q.asideBytes <= q.readyBytes()
+	cause := q.readyCause(more)
+	readyFull := (cause == api.CauseMessages || (cause == api.CauseBytes && q.boundsBytes())) && q.asideBytes <= q.readyBytes()
 	deletes := q.dropsDead(api.DeathOverflow)
 	switch {
 	case full && q.settings.Overflow != api.OverflowDropOldest, readyFull && q.rules().RefuseWhenFull:
@@ -138,7 +142,7 @@ func (s *view) limitAfter(q *queue, part uint64) limitEffect {
 		return limitStops
 	case !deletes || (!full && !readyFull):
 		return limitAdmits
-	case q.within(0, q.bytes+more.bytes) != api.CauseNone, !q.rules().MaxReadyBytes.Allows(q.readyBytes() + more.bytes):
+	case q.within(0, q.bytes+more.bytes) != api.CauseNone, atByteLimit:
 		return limitStops
 	}
 	return limitReplaces
@@ -166,6 +170,9 @@ func (q *queue) growingIDs() uint64 {
 }
 
 func (s *view) Backlog(queueID uint64) Backlog {
+	if t, ok := s.fifoTopics.byID.Get(queueID); ok {
+		return t.idBacklog()
+	}
 	q, ok := s.queues.Get(queueID)
 	if !ok {
 		return Backlog{}
@@ -179,7 +186,7 @@ func (s *view) Backlog(queueID uint64) Backlog {
 func (s *view) largestHeld(queues []uint64, rule HoldRule, size func(*queue) Backlog) (held HeldQueue) {
 	for _, id := range queues {
 		q, ok := s.queues.Get(id)
-		if !ok {
+		if !ok || q.kept != nil { // a history is never held
 			continue
 		}
 		cause := rule(s.growing(q, size(q)))
@@ -227,9 +234,18 @@ func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (hel
 			continue
 		}
 		for c := wire.NewCursor(p.Records); c.Left() > 0 && c.Err() == nil && copies <= api.MaxFanOut; position++ {
-			queues := find.next(p, c.Bytes())
+			queues, known := find.next(p, c.Bytes())
+			if known {
+				continue
+			}
 			copies += len(queues)
-			if held = s.largestHeld(queues, rule, s.backlogOf); held.Cause != api.CauseNone {
+			if held = s.largestHeld(queues, rule, s.backlogOf); held.Cause == api.CauseNone {
+				held = s.heldForIDs(queues, rule)
+			}
+			if held.Cause == api.CauseNone && find.mark.Begins() {
+				held = heldTopic(s.fifoTopics.named(find.exchange), rule)
+			}
+			if held.Cause != api.CauseNone {
 				return held, position
 			}
 		}
@@ -237,41 +253,80 @@ func (s *view) HeldTarget(publishes []command.CommitPublish, rule HoldRule) (hel
 	return HeldQueue{}, 0
 }
 
+// heldForIDs returns the queue with the most deduplication IDs, if those of all these queues together would hold one.
+func (s *view) heldForIDs(queues []uint64, rule HoldRule) HeldQueue {
+	var sum uint64
+	var most *queue
+	for _, id := range queues {
+		if q, ok := s.queues.Get(id); ok {
+			sum += q.growingIDs()
+			if most == nil || q.growingIDs() > most.growingIDs() {
+				most = q
+			}
+		}
+	}
+	if sum == 0 || rule(Backlog{IDs: sum}) == api.CauseNone {
+		return HeldQueue{}
+	}
+	b := s.backlogOf(most)
+	b.IDs = most.growingIDs()
+	return HeldQueue{ID: most.id, Name: most.name, Cause: api.CauseMemory, Backlog: b, ForIDs: true}
+}
+
 // targetFinder finds the queues of one command's messages. It may do the work of a whole entry, so Apply
 // stores no message whose search it has given up. Later messages that need no search are still found.
 type targetFinder struct {
 	s         *view
 	router    router
-	matched   []uint64
 	wordsLeft int
+
+	// Of the last message:
+	info     record.Info
+	list     int // equal only for messages with the same queues
+	exchange string
+	mark     routed.Mark
+
+	// Of the last message for a topic:
+	topic   *topic
+	subject string
+	matched []uint64
+	matches int // searches so far
 }
 
-// next returns the queues of a message for a topic or an exchange. It returns none for an address that it has
-// returned before, and for a message that Apply refuses.
-func (f *targetFinder) next(p *command.CommitPublish, message []byte) []uint64 {
+// next returns the queues of a message for a topic or an exchange, or none if Apply refuses it. known says that it
+// has returned them before.
+func (f *targetFinder) next(p *command.CommitPublish, message []byte) (queues []uint64, known bool) {
+	f.info, f.mark = record.Info{}, routed.Unmarked
 	if p.Routed() {
 		address, content, err := routed.Split(message)
-		if err != nil {
-			return nil
+		if err != nil || f.info.Peek(content) != nil {
+			return nil, false
 		}
-		known := len(f.router.ways)
+		ways := len(f.router.ways)
 		at, words := f.router.find(f.s, address, content, f.wordsLeft)
 		f.wordsLeft = max(0, f.wordsLeft-words)
-		if int(at) < known { // also noWay
-			return nil
+		if at == noWay {
+			return nil, false
 		}
-		return f.router.ways[at].queues
+		w := &f.router.ways[at]
+		f.list, f.exchange, f.mark = int(at), w.exchange, w.mark
+		return w.queues, f.list < ways
 	}
 	id, _ := f.s.topicNames.Get(p.Queue)
 	t, ok := f.s.topics.Get(id)
-	var info record.Info
-	if !ok || info.Peek(message) != nil {
-		return nil
+	if !ok || f.info.Peek(message) != nil {
+		return nil, false
 	}
-	var words int
-	f.matched, words = t.filters.collect(f.matched[:0], string(info.Subject), f.wordsLeft)
-	f.wordsLeft = max(0, f.wordsLeft-words)
-	return f.matched
+	known = t == f.topic && string(f.info.Subject) == f.subject
+	if !known {
+		var words int
+		f.topic, f.subject = t, string(f.info.Subject)
+		f.matched, words = t.filters.collect(f.matched[:0], f.subject, f.wordsLeft)
+		f.wordsLeft = max(0, f.wordsLeft-words)
+		f.matches++
+	}
+	f.list = -f.matches // the ways have the other numbers
+	return f.matched, known
 }
 
 func (s *view) Sender(h *command.OpHeader, rule HoldRule) (_ Client, works, isNew bool) {

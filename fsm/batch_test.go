@@ -16,6 +16,7 @@ type driver struct {
 	id     api.SessionID
 	number uint64
 	lease  int64
+	ahead  int64                // of the wall clock
 	sent   func(*state, []byte) // called with each entry before it is applied, if it is set
 
 	unchecked bool // the state is too large for a check after each entry
@@ -40,7 +41,7 @@ func (d *driver) op() command.OpHeader {
 
 func (d *driver) do(commands ...command.Command) Applied {
 	d.t.Helper()
-	entry := entryOf(command.Clock{WallMillis: d.lease, LeaseMillis: d.lease, SteadyMillis: d.lease + 1}, commands...)
+	entry := entryOf(command.Clock{WallMillis: d.lease + d.ahead, LeaseMillis: d.lease, SteadyMillis: d.lease + 1}, commands...)
 	if d.sent != nil {
 		d.sent(d.s, entry)
 	}
@@ -375,4 +376,16 @@ func TestCountsAreLimited(t *testing.T) {
 	if page, more = d.s.Queues("", "q9", api.MaxQueues); more || page[0].Name != "q9.dlq" {
 		t.Fatalf("%d queues, first %q", len(page), page[0].Name)
 	}
+
+	d.unchecked = true
+	d.ok(&command.TopicCreate{OpHeader: d.op(), Topic: "t"})
+	const queues = "the shard has 262144 queues"
+	d.refusedByName(func() command.Command { return &command.QueueCreate{OpHeader: d.op(), Queue: "new"} }, queues)
+	d.refusedByName(func() command.Command {
+		return &command.Subscribe{OpHeader: d.op(), Topic: "t", Queue: "new", Filter: ">"}
+	}, queues)
+	d.many(api.MaxSessions-1, func(i int) command.Command { // so that none is evicted
+		return &command.Attach{Session: sessionID(fmt.Sprint(i)), Epoch: 1, Node: "n"}
+	})
+	d.refusedByName(func() command.Command { return &command.Open{Session: sessionID("new")} }, "the shard has 32768 sessions")
 }

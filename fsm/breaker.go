@@ -33,6 +33,7 @@ import (
 //     message reaches the failure limit, unless it has had 50 attempts.
 //  7. Each consumer has a breaker of its own, so that a broken worker gets only probes. While the queue's
 //     breaker is open, no failure votes against a consumer. The ack that ends an outage closes all breakers.
+//     The queue's probes go to the consumers in turn, whatever their priorities.
 //  8. A worker that acks in batches nacks at once, so it can fail ten times before its first ack. Behind an open
 //     breaker its batch might never fill. Such a worker keeps messages while later ones fail. These messages are
 //     "passed", and count as probable successes against the failures (breaker_late.go). They can keep a breaker
@@ -222,7 +223,7 @@ func (s *state) recordFailure(q *queue, c *consumer, l *lease, e *ending) (count
 		deciding = c.breaker
 	}
 	countEvery := int64(api.BreakerCountMillis)
-	if q.settings.Exclusive || q.isGroup(l.subqueue) {
+	if q.settings.Exclusive || q.isGroup(l.subqueue.get()) {
 		countEvery = api.BreakerOrderedCountMillis
 	}
 	// Rule 4. While a breaker is not closed, a downstream failure never counts.
@@ -282,7 +283,7 @@ func (b *breaker) vote(q *queue, l *lease, e *ending) (trips bool) {
 	// A first attempt always votes. A retry votes if its previous delivery (lastToken) began after the last ack:
 	// a message that also failed while others were acked is probably poison. Workers that ack in batches send no
 	// acks to show that, so none of their retries votes.
-	if l.attempts == 1 || (l.lastToken > b.ackToken && !b.acksLate()) {
+	if l.attempts == 1 || (l.lastToken.get() > b.ackToken && !b.acksLate()) {
 		// The same message fails again and again. The failure limit will end it, so it need not stop the queue.
 		alone := e.failed && q.settings.FailureLimit > 0 && l.id() == b.lastVoter
 		b.votes, b.lastVoter = b.votes+1, l.id()

@@ -32,7 +32,7 @@ func checkSuspect(q *queue, c *consumer) error {
 		return fmt.Errorf("reserved for message %d, which is reserved for consumer %d, live %v", c.reservedFor, serial, c.live)
 	}
 	if q.subqueues != nil {
-		if l, grouped := q.subqueues.all.Get(m.subqueue); grouped && l.group != "" && (l.parked || l.blocked(q)) {
+		if l, grouped := q.subqueues.all.Get(m.subqueue.get()); grouped && l.group != "" && (l.parked || l.blocked(q)) {
 			return fmt.Errorf("reserved for message %d, whose group %q is blocked, parked: %v", c.reservedFor, l.group, l.parked)
 		}
 	}
@@ -71,8 +71,8 @@ func (s *checker) checkIsolation(q *queue) (err error) {
 		m, waits := q.waiting.Get(sequence)
 		if !waits || limits != (serial == 0) { // only without limits does a suspect name its consumer
 			err = fmt.Errorf("suspect %d: waits %v, for consumer %d", sequence, waits, serial)
-		} else if limits && m.subqueue != 0 {
-			if l, _ := q.subqueues.all.Get(m.subqueue); l.group != "" && (l.leased > 0 || l.parked || l.blocked(q)) {
+		} else if limits && m.subqueue.get() != 0 {
+			if l, _ := q.subqueues.all.Get(m.subqueue.get()); l.group != "" && (l.leased > 0 || l.parked || l.blocked(q)) {
 				err = fmt.Errorf("suspect %d is set aside, and its group %q has leases, or is parked or blocked", sequence, l.group)
 			}
 		}

@@ -60,6 +60,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if aside := q.countAside(); aside != q.asideBytes {
 		return fmt.Errorf("queue %d: %d bytes wait or are parked, %d counted", q.id, aside, q.asideBytes)
 	}
+	if headers := q.countReadyHeaders(); headers != q.readyHeaders {
+		return fmt.Errorf("queue %d: ready messages have %d bytes of headers, %d counted", q.id, headers, q.readyHeaders)
+	}
 	if taken := s.countTaken(q); taken != q.taken {
 		return fmt.Errorf("queue %d: %d taken messages, %d counted", q.id, taken, q.taken)
 	}

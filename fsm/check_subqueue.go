@@ -24,22 +24,22 @@ func (s *checker) checkSubqueues(q *queue) error {
 	// calls with to note the message's state there.
 	found := map[uint32]*subqueue{}
 	count := func(m *message, with func(*subqueue)) (err error) {
-		l, ok := o.all.Get(m.subqueue)
+		l, ok := o.all.Get(m.subqueue.get())
 		switch {
-		case m.subqueue == 0: // the message is in no subqueue
+		case m.subqueue.get() == 0: // the message is in no subqueue
 			return nil
 		case !ok:
-			return fmt.Errorf("subqueue %d is missing", m.subqueue)
+			return fmt.Errorf("subqueue %d is missing", m.subqueue.get())
 		}
-		f := found[m.subqueue]
+		f := found[m.subqueue.get()]
 		if f == nil {
 			f = &subqueue{}
-			found[m.subqueue] = f
+			found[m.subqueue.get()] = f
 		}
 		f.messages++
 		with(f)
 		if f.leased > 0 && l.group != "" && f.last != l.last { // all leases of a group are at one consumer, last
-			return fmt.Errorf("subqueue %d is leased by consumer %d, not %d", m.subqueue, f.last, l.last)
+			return fmt.Errorf("subqueue %d is leased by consumer %d, not %d", m.subqueue.get(), f.last, l.last)
 		}
 		return nil
 	}
@@ -197,7 +197,7 @@ func (q *queue) leasesByTenant() map[string]uint64 {
 		return true
 	})
 	q.waiting.Scan(func(_ uint64, m message) bool {
-		if l, ok := q.subqueues.all.Get(m.subqueue); ok && m.flags&flagReserved != 0 {
+		if l, ok := q.subqueues.all.Get(m.subqueue.get()); ok && m.flags&flagReserved != 0 {
 			leased[l.tenant]++
 		}
 		return true

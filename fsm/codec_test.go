@@ -19,6 +19,7 @@ func everyCommand() []command.Command {
 		StarvationGuard: -1, GroupFailure: api.GroupDead, GroupBatch: 17, Exclusive: true, Fair: true,
 		DedupMs: 5000, DedupCapacity: 1 << 20, Breaker: true, DispatchRate: 1 << 21, DispatchBurst: 19}
 	long := strings.Repeat("é", 40000)
+	step := api.ReplayStep{ID: 1 << 40, From: 2, To: 300, Missing: 4}
 	return []command.Command{
 		&command.Leader{Node: "n1"}, &command.DetachNode{Node: "n2"}, &command.ProcessEnded{Process: command.Process{Node: "n3", Boot: 1 << 63}},
 		&command.Open{Session: h.Session, Secret: command.SecretHash{1, 31: 2}, Principal: "p", IdleExpiryMillis: 77},
@@ -39,6 +40,7 @@ func everyCommand() []command.Command {
 		&command.QueuePurge{OpHeader: h, Queue: "q", Taken: true, DedupIDs: true}, &command.QueuePause{OpHeader: h, Queue: "q", Paused: true},
 		&command.SetVersion{Version: 1}, &command.Checkpoint{},
 		&command.Commit{OpHeader: h, Settles: []api.SettleItem{{Incarnation: 1, Place: 2, Token: 3, Action: api.ActionAck}},
+			Replay:    &step,
 			Publishes: []command.CommitPublish{{Queue: "a", Count: 1, Records: testRecords(1, 10)}, {Queue: "b", Count: 2, Records: testRecords(2, 300)}}},
 		&command.Amend{OpHeader: h, Queue: "q", Action: api.AmendMove, To: "r", AtMillis: 1 << 41, Reset: true,
 			Items: []api.AmendItem{{Place: 1, Index: 2, Position: 3}, {Place: 1 << 60, Index: 1 << 61, Position: 1 << 31}}},
@@ -50,8 +52,8 @@ func everyCommand() []command.Command {
 			Alternate: "rest", HashHeader: "user", HashProperty: "timestamp", Labels: []api.Label{{Name: "team", Value: "billing"}}}},
 		&command.ExchangeRelabel{OpHeader: h, Name: "x", Set: []api.Label{{Name: "sqs.a", Value: "1"}}, Remove: []string{"sqs.b"}},
 		&command.ExchangeDelete{OpHeader: h, Name: "x", IfUnused: true},
-		&command.Bind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "y", ToExchange: true, Key: "k", Arguments: []byte("\x01at\x01")}},
-		&command.Unbind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")}},
+		&command.Bind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "y", ToExchange: true, Key: "k", Arguments: []byte("\x01at\x01")}, If: "none"},
+		&command.Unbind{OpHeader: h, Binding: api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")}, If: "none"},
 		&command.Subscribe{OpHeader: h, Room: command.QueueRoom{Bytes: 1 << 33, Assured: 9}, Escapes: "cap", Topic: "t", Queue: "q", Filter: "a.*", Required: true, Session: true, Settings: set, IfMissing: true, Durability: 255},
 		&command.Request{OpHeader: h, Queue: "q", NoRetry: true, Taken: []uint64{3, 1 << 40}, Records: testRecords(1, 9)},
 		&command.Reply{OpHeader: h, Incarnation: 1, Place: 2, Token: 1 << 40, Records: testRecords(1, 9)},
@@ -73,6 +75,12 @@ func everyCommand() []command.Command {
 		&command.QueueTouch{OpHeader: h, Queue: "q"},
 		&command.Schedule{OpHeader: h, Action: api.ScheduleSet, Schedule: api.Schedule{Target: "q", Name: long,
 			Timing: api.Timing{Cron: "0 3 * * *", Zone: "Europe/Berlin", EveryMs: 1 << 40}, Record: []byte("record"), Paused: true}},
+		&command.Keep{OpHeader: h, Room: api.HistorySize{Bytes: 1 << 42, Memory: 1 << 33},
+			Settings: api.HistorySettings{Source: "x", Exchange: true, AgeMs: 1 << 35, Max: api.HistorySize{Bytes: 1 << 41, Memory: 300}, Shared: true}},
+		&command.Replay{OpHeader: h, Queue: "q", Action: api.ReplayStop, Step: step, Replay: api.Replay{
+			Request: api.ReplayRequest{History: "x.history", As: "r", SinceMs: -1, UntilMs: 1 << 41, UntilSubscribed: true, Message: api.MessageID{Group: 1, Index: 2, Position: 3}},
+			Range:   api.HistoryRange{Incarnation: 4, After: 5, Last: 6, SinceMs: 7, UntilMs: 8, Missing: 9, CutMs: 10},
+			Rate:    11, Partial: true, Awaited: true, ID: 12, State: api.ReplayStopped, Owner: "u", StartedMs: 13, At: 14, Published: 15, Skipped: 16, Missing: 17, Failure: long}},
 		&command.ScheduleTick{Ticks: []command.Tick{{ID: 1, Revision: 1 << 40, DueMs: 1 << 41, Missed: 3, SinceMs: -1, NextMs: 1 << 42}, {}}},
 	}
 }

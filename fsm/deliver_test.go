@@ -39,9 +39,9 @@ func TestQueueHas4096ConsumersFromVersion4(t *testing.T) {
 func TestSearchReturnsOnlyToConsumersWithRoom(t *testing.T) {
 	var x consumerSearch
 	for turn, room := range []uint64{0, 10, 5, 20, 0} {
-		x.pass(uint64(turn+1), room)
+		x.pass(place{turn: uint64(turn + 1)}, room)
 	}
-	require.Equal(t, []uint64{6, 4, 2}, []uint64{x.start(20), x.start(10), x.start(3)})
+	require.Equal(t, []uint64{6, 4, 2}, []uint64{x.start(20).turn, x.start(10).turn, x.start(3).turn})
 }
 
 // BenchmarkTakeBehindFullConsumers takes 1,000 messages from a queue whose consumers have no bytes of credit left.

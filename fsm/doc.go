@@ -70,14 +70,20 @@
 //	change.go, edit.go                         changes of an existing queue; of a stored message
 //	session.go, consumer.go                    sessions and consumers
 //	process.go                                 sessions that end with the process of their node
+//	awaited.go, abandoned.go                   consumers that may return; messages that a closing worker leaves
 //	credit.go, sole.go                         how much a consumer may hold; a consumer that locks others out
+//	growing.go                                 consumers whose credit starts small
 //	messages.go, message.go, packed.go         the messages of a queue, and how waiting ones are packed
 //	deliver.go                                 the only place that gives a lease
 //	lease.go                                   the only place that ends a lease
+//	retry.go                                   when a message is tried again
 //	drops.go                                   how a message ends: by an ack, or for a counted reason
 //	timers.go                                  deadlines of all kinds
 //	memory.go                                  how much memory the messages take
+//	packedpages.go, savings.go                 messages in packed pages, and the memory that this saves
+//	backlog.go, fanout.go                      the figures by which the leader holds queues
 //	history.go                                 failed attempts, their memory and its bound
+//	shorterror.go                              what a short history keeps of an error
 //	purge.go                                   purges, with or without taken messages
 //	garbage.go                                 messages of purged and deleted queues are removed in pieces
 //	snapshot.go, snapshot_*.go, restore.go     the whole state as bytes, and back
@@ -96,27 +102,38 @@
 //
 //	deadletter.go                              messages that failed finally
 //	letterexpiry.go                            dead letters that expire
+//	keep*.go, replay.go                        histories, which keep acked messages; the position of a replay
 //	origin.go                                  where a forwarded dead letter came from
 //	subqueue.go, group.go, turns.go            subqueues: message groups, priorities and fair tenants
+//	priority.go, fifodelay.go                  the priority of a message; delays that keep a group of SQS in order
+//	tenantlimit.go, awaitretry.go              the leases of one tenant; a queue that waits for a retry
+//	available.go                               the order in which consumers are served
 //	rotation.go                                which consumer gets a message
 //	isolation.go                               messages that may crash their consumers
 //	idindex.go                                 where the message with an ID is
 //	overflow.go, capacity.go                   full queues; messages that never fit
+//	queueshares.go                             each user's share of the limits for queues
 //	access.go                                  users, and what ends when they lose a right
 //	certificates.go                            whether a user may log in with a certificate
 //	feeds.go                                   the owners of subscriptions, bindings, schedules and dead-letter targets
 //	policies.go                                RabbitMQ's policies and operator policies
+//	policychanges.go                           changes of policies that are not finished
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	options.go, labels.go                      labels and the dead-letter target of a queue
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	refusedletters.go                          dead letters that count against these limits
+//	bodylimit.go                               limits that count only bodies
 //	dedup.go, dedupwindow.go                   deduplication
 //	unique*.go, package unique                 unique jobs: IDs that are taken while their messages are in the queue
 //	topic.go, request.go                       subscriptions; requests and their answers
+//	snssubscriptions.go                        conditional changes of SNS subscriptions, and those without a queue
 //	route.go, router.go                        routed messages; the queues that an exchange and keys lead to
+//	notification.go, fifotopic.go              the copies of a publish through SNS; the IDs of a FIFO topic
+//	deliverytime.go                            the header with which an AMQP publisher delays a message
 //	exchanges*.go, package exchange            exchanges and bindings
 //	schedules*.go, package schedule            recurring messages
 //	take.go                                    leases of a user, which need no session
+//	takerepeat.go                              takes that are repeated with an attempt ID
 //	breaker*.go, probe.go                      circuit breakers, and the messages that they let through
 //	throttle.go                                rate limits
 //	pace.go, deathsahead.go                    slow first deliveries while failures fill the memory

@@ -57,7 +57,6 @@ func TestPoliciesGiveAClusterNoUsers(t *testing.T) {
 func TestOlderClientErasesOnlyThePasswordsOfRemovedUsers(t *testing.T) {
 	d := newExtrasDriver(t)
 	d.ok(&command.AccessSet{Document: inDefaultVhost, Extras: someExtras.Encode()})
-	require.JSONEq(t, `{"users":[{"name":"u"}]}`, string(d.savedRules().TextForOldClients()))
 	d.setUsers(access.User{Name: "u"}, access.User{Name: "other"})
 	require.True(t, d.savedRules().May("u", access.Publish, "q"))
 	require.Equal(t, &someExtras, d.savedRules().Extras())
@@ -83,12 +82,12 @@ func TestPartsOfRightsNeedVersion5AndSurviveOlderClients(t *testing.T) {
 	d.ok(&command.SetVersion{Version: access.VersionParts})
 	d.ok(&command.AccessSet{Document: []byte(parts), Extras: extras, Whole: true})
 
-	older := d.savedRules().TextFor(access.VersionDefaultVhost)
-	require.JSONEq(t, `{"users":[{"name":"u","manage":["a","/>"]}]}`, string(older))
+	// Clients of version 4 and of version 1 have written back the patterns that they knew.
+	older, oldest := []byte(`{"users":[{"name":"u","manage":["a","/>"]}]}`), []byte(`{"users":[{"name":"u","manage":["a"]}]}`)
 	d.ok(&command.AccessSet{Revision: 1, Document: older, Extras: extras})
-	d.ok(&command.AccessSet{Revision: 2, Document: d.savedRules().TextForOldClients()})
+	d.ok(&command.AccessSet{Revision: 2, Document: oldest})
 	require.JSONEq(t, parts, string(d.savedRules().Text()))
 
 	d.ok(&command.AccessSet{Revision: 3, Document: older, Extras: extras, Whole: true})
-	require.Equal(t, older, d.savedRules().Text())
+	require.JSONEq(t, string(older), string(d.savedRules().Text()))
 }

@@ -192,3 +192,32 @@ func TestVersion5KeepsNoRoutes(t *testing.T) {
 	require.Equal(t, api.CodeUnsupported, old.code(old.keepingRoutes()))
 	require.Equal(t, api.CodeInvalid, old.code(main.s.Catalog().CopyFor(0, 0)))
 }
+
+func TestARestorePassesOnOnlyTheRoutesThatWorkedAndReachNoFurther(t *testing.T) {
+	const queue, all = "vhost.shop.q", "vhost.shop.>"
+	named, keyless := api.DeadLetterRoute{Set: true, Exchange: "vhost.shop.x"}, api.DeadLetterRoute{Set: true}
+	for _, c := range []struct {
+		why     string
+		route   api.DeadLetterRoute
+		publish string
+		after   string // a user of the new cluster, who may not publish
+		owner   string
+	}{
+		{"the owner is missing", named, all, "other", access.AdminUser},
+		{"it was stopped in the backup", named, "other", "other", "u"},
+		{"the new cluster denies its owner the right", named, all, "u", "u"},
+		{"it reached any queue of the vhost", keyless, all, "other", access.AdminUser},
+		{"it reached only some queues", keyless, "vhost.shop.retry", "other", "u"},
+	} {
+		d, cluster := newShardDriver(t, route.Main), newShardDriver(t, route.Main)
+		d.setUsers(shopUser("u", c.publish))
+		d.ok(createWith(d.as("u"), queue, api.QueueRules{DeadLetterRoute: c.route}))
+		cluster.setUsers(shopUser(c.after))
+		saved := d.s.Access().Rules
+		d.s.ReplaceAccess(cluster.s.Access())
+		warning, _ := d.s.PassOrphans(saved)
+		require.Equal(t, c.owner, d.queue(queue).DeadLetterOwner, c.why)
+		require.Equal(t, c.owner != "u", strings.Contains(warning, queue), c.why)
+		require.NoError(t, copyOf(t, d.s).Check())
+	}
+}

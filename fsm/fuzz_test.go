@@ -343,6 +343,7 @@ func FuzzSnapshotRestore(f *testing.F) {
 	}
 	f.Add(snapshotOf(f, withDiscarded(f).s))
 	f.Add(snapshotOf(f, withSchedule(f).s))
+	f.Add(snapshotOf(f, withHistories(f).s))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := restoreState(bytes.NewReader(fixSums(data)), nil)
 		if err != nil {

@@ -63,7 +63,7 @@ func (s *state) addAttempt(q *queue, c *consumer, m *message, note string) strin
 	}
 	session, number := s.addressOf(c)
 	was := m.more
-	m.remember(api.Attempt{AtMs: s.clock.WallMillis, Session: session, Consumer: number, Token: m.lastToken, Error: note}, most)
+	m.remember(api.Attempt{AtMs: s.clock.WallMillis, Session: session, Consumer: number, Token: m.lastToken.get(), Error: note}, most)
 	s.countHistory(q, was, m.more)
 	return note
 }

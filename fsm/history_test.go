@@ -247,7 +247,7 @@ func TestOnlyAFurtherFailureShortensAStoredHistory(t *testing.T) {
 }
 
 func TestShortHistoriesChangeNoDelayOrCount(t *testing.T) {
-	for _, reason := range []api.Reason{api.ReasonMessage, api.ReasonDownstream, api.ReasonAbandoned, api.ReasonLeft} {
+	for _, reason := range []api.Reason{api.ReasonMessage, api.ReasonDownstream, api.ReasonAbandoned, api.ReasonLeft, api.ReasonReleased} {
 		run := func(budget int) (seen []any) {
 			w := newBrokenWorker(t, command.VersionCurrent, budget)
 			w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: "q", Settings: api.QueueSettings{FailureLimit: 30}})

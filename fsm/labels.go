@@ -13,7 +13,7 @@ import (
 // labelSet is the labels of a queue or exchange, ordered by name, with each name once. The state machine
 // interprets and changes labels only through this type. No method writes to the list, so snapshots can share it.
 //
-// Two labels have a meaning here: the AMQP name, and the declaration. That is a JSON object with the arguments of
+// Two labels have a value that matters here: the AMQP name, and the declaration. That is a JSON object with the arguments of
 // an AMQP client, followed by what policies have set. But a user may put any text into either label.
 //
 // Most methods search the declaration as text. They find a key at any depth, and miss it if it is spaced
@@ -102,6 +102,28 @@ func (ls labelSet) hasFailureLimitKey() bool {
 func (ls labelSet) hasDeliveryLimit() bool {
 	_, value, found := strings.Cut(ls.declaration(), `"x-delivery-limit":`)
 	return found && !strings.HasPrefix(value, "-")
+}
+
+// delaysReturns reports whether the type of the queue's delayed retry is "all" or "returned". The key of a policy goes
+// before the argument.
+func (ls labelSet) delaysReturns() bool {
+	_, kind, found := strings.Cut(ls.declaration(), `"delayed-retry-type":`)
+	if !found {
+		_, kind, _ = strings.Cut(ls.declaration(), `"x-delayed-retry-type":`)
+	}
+	return strings.HasPrefix(kind, `"all"`) || strings.HasPrefix(kind, `"returned"`)
+}
+
+// hasByteLimit reports whether the queue has the argument "x-max-length-bytes", or its policy the key of that name.
+func (ls labelSet) hasByteLimit() bool { return strings.Contains(ls.declaration(), vhost.ByteLimit) }
+
+// maxPriority returns the argument "x-max-priority", or 0.
+func (ls labelSet) maxPriority() uint8 { return vhost.MaxPriority(ls.declaration()) }
+
+// isOfSQS reports whether the queue has an attribute or tag of SQS. The door gives it one when it creates or
+// changes the queue.
+func (ls labelSet) isOfSQS() bool {
+	return slices.ContainsFunc(ls, func(l api.Label) bool { return strings.HasPrefix(l.Name, "sqs.") })
 }
 
 // hasDropLettersKey reports whether a policy of the queue has the key "drop-dead-letters", with any value.

@@ -28,6 +28,9 @@ func TestDeclarationsGiveTheFrozenAnswers(t *testing.T) {
 			ls.isDeclared(), ls.isQuorum(), ls.atLeastOnce(), ls.hasFailureLimitKey(), ls.hasDropLettersKey(), len(ls.listedDeclaration()))
 		got += fmt.Sprintf("type=%q operator=%q backoff=%t policy=%#q\nwaiting=%#q",
 			parsed.Type, parsed.Operator, parsed.HasBackoffKey(), ls.policyText(), ls.waitingDeclaration().Value)
+		if strings.Contains(want, "\ndelays-returns=") { // older vectors lack this answer
+			got += fmt.Sprintf("\ndelays-returns=%t", ls.delaysReturns())
+		}
 		assert.Equal(t, want, got, quoted)
 	}
 }

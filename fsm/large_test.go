@@ -18,6 +18,28 @@ func (d *driver) publishSizes(queue string, sizes ...int) Result {
 	return d.do(&command.Publish{OpHeader: d.as(""), Queue: queue, Count: uint32(len(sizes)), Records: records}).Results[0]
 }
 
+func (d *driver) commitSizes(queue string, sizes ...int) Result {
+	c := &command.Commit{OpHeader: d.as("")}
+	for _, size := range sizes {
+		c.Publishes = append(c.Publishes, command.CommitPublish{Queue: queue, Count: 1, Records: testRecords(1, size)})
+	}
+	return d.do(c).Results[0]
+}
+
+func TestMessagesOfACommitCountAsOneLargeMessageFromVersion11(t *testing.T) {
+	d := &driver{t: t, s: newState(0)}
+	d.ok(&command.SetVersion{Version: 10})
+	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q"})
+	require.Equal(t, "more than 1 MiB of messages", d.commitSizes("q", 400_000, 400_000, 400_000).Detail)
+
+	d.ok(&command.SetVersion{Version: command.VersionLargeCommits})
+	require.Equal(t, api.CodeOK, d.commitSizes("q", 400_000, 400_000, 400_000).Code)
+	require.Equal(t, api.CodeOK, d.commitSizes("q", api.MaxMessageBytesV4-1, 1).Code)
+	require.Equal(t, "more than 16 MiB of messages", d.commitSizes("q", api.MaxMessageBytesV4-1, 2).Detail)
+	require.Equal(t, api.CodeTooLarge, d.publishSizes("q", 600<<10, 600<<10).Code, "a client sends such a batch in parts")
+	require.EqualValues(t, 5, d.queue("q").Ready)
+}
+
 func TestLargeMessageNeedsVersion4AndAnOperationOfItsOwn(t *testing.T) {
 	require.Equal(t, []int{api.MaxMessageBytes, api.MaxMessageBytesV4}, []int{record.SmallMax, record.MessageMax})
 	d := &driver{t: t, s: newState(0)}
@@ -45,4 +67,7 @@ func TestMemoryShardRefusesLargeMessages(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "m.q", Durability: api.DurabilityMemory})
 	require.Equal(t, api.CodeOK, d.publishSizes("m.q", api.MaxMessageBytes).Code)
 	require.Equal(t, api.CodeTooLarge, d.publishSizes("m.q", api.MaxMessageBytes+1).Code)
+	require.True(t, d.s.version.AllowsLargeCommits())
+	require.Equal(t, api.CodeOK, d.commitSizes("m.q", api.MaxMessageBytes-1, 1).Code)
+	require.Equal(t, api.CodeTooLarge, d.commitSizes("m.q", api.MaxMessageBytes, 1).Code)
 }

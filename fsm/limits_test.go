@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -53,6 +55,38 @@ func TestMaxTopics(t *testing.T) {
 	d.ok(&command.TopicDelete{OpHeader: d.op(), Topic: "t7"})
 	d.ok(topic(api.MaxTopics))
 	d.refused(topic(7), counted)
+	d.refusedByName(func() command.Command { return topic(7) }, "the shard has 65536 topics, which is the limit")
+}
+
+// refusedByName raises a full state to the first version that names the limit, and applies a command that exceeds it.
+func (d *driver) refusedByName(c func() command.Command, text string) {
+	d.t.Helper()
+	d.ok(&command.SetVersion{Version: 11})
+	r := d.do(c()).Results[0]
+	require.Equal(d.t, api.CauseSessions, r.Cause, r.Detail)
+	require.Contains(d.t, r.Detail, text)
+}
+
+func TestARefusedConsumerIsToldItsLimitFromVersion11On(t *testing.T) {
+	for text, c := range map[string]struct{ sessions, each, credit int }{
+		"the connection has 1024 consumers, which is the limit":       {1, api.MaxConsumersPerSessionV3, 1},
+		"the queue has 4096 consumers, which is the limit":            {8, api.MaxConsumersPerQueueV4 / 8, 1},
+		"a prefetch of 65536 together, and 256 more exceed the limit": {1, 256, 256},
+	} {
+		d := newDriver(t)
+		d.ok(&command.SetVersion{Version: 10})
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+		consume := func(i int) command.Command {
+			return &command.Consume{OpHeader: d.op(), Queue: "q", Consumer: uint32(i), CreditMessages: uint32(c.credit)}
+		}
+		for n := range c.sessions {
+			d.id, d.number = sessionID(fmt.Sprint(n)), 0
+			d.do(&command.Open{Session: d.id}, &command.Attach{Session: d.id, Epoch: 1, Node: "n"})
+			d.many(c.each, consume)
+		}
+		d.refused(consume(c.each), counted)
+		d.refusedByName(func() command.Command { return consume(c.each) }, text)
+	}
 }
 
 // TestMaxSubscriptions: the same for the subscriptions of a topic. Another topic can still

@@ -183,6 +183,36 @@ func (l *packedList) find(sequence uint64) (m packed, ok bool) {
 	return m, ok
 }
 
+// countBetween returns the number of messages behind a sequence number, up to another. It decodes only the chunks at
+// both ends.
+func (l *packedList) countBetween(after, last uint64) (n uint64) {
+	if after >= last {
+		return 0
+	}
+	decode := func(c *chunk, at cursor) {
+		for at.n < c.count {
+			var sequence uint64
+			if sequence, _, at = c.next(at); sequence > after && sequence <= last {
+				n++
+			}
+		}
+	}
+	first, firstAt := l.seek(after + 1)
+	decode(first, firstAt)
+	end, endAt := l.seek(last)
+	if end == first {
+		return n
+	}
+	l.sealed.Ascend(first.first+1, func(_ uint64, c *chunk) bool {
+		if c != end {
+			n += uint64(c.count)
+		}
+		return c != end
+	})
+	decode(end, endAt)
+	return n
+}
+
 // remove removes a message, which must be in the list. It packs the rest of the chunk
 // again; the other chunks do not change.
 func (l *packedList) remove(sequence uint64) {
@@ -211,13 +241,15 @@ func (l *packedList) remove(sequence uint64) {
 const chunkMax = 256 // messages in a packed chunk
 
 // chunk packs up to chunkMax messages with ascending sequence numbers. A sealed chunk never changes.
-// A message takes about six to ten bytes, in these varints:
+// A message takes about six to twelve bytes, in these varints:
 //
 //	index      difference to the previous message, shifted left by one; the low bit is 1 if gap follows
-//	gap        how many sequence numbers are missing before the message; only if there are any
+//	gap        how many sequence numbers are missing before the message; only if there are any. A 0 before
+//	           it, which may be 0 then too, says that this message and all later ones have the field headers
 //	position   difference to the previous message if the index is the same, else the position itself
 //	size       of headers and body
 //	wall       wall clock of the publish, as the difference to the previous message
+//	headers    their size; from the first message on that has any, and so never before machine version 11
 type chunk struct {
 	first uint64 // sequence number of the first message
 	count int
@@ -232,6 +264,7 @@ type cursor struct {
 	sequence uint64 // sequence number of the next message if none is missing; 0 at the front
 	index    uint64 // with position and wall: of the message before
 	position uint32
+	headers  bool // the messages have that field
 	wall     int64
 }
 
@@ -241,6 +274,7 @@ type packed struct {
 	wall     int64
 	position uint32
 	size     uint32
+	headers  uint16
 }
 
 // append adds a message. Sequence numbers ascend; indexes, and positions within an index,
@@ -255,17 +289,24 @@ func (c *chunk) append(at *cursor, sequence uint64, m packed) {
 		p -= at.position
 	}
 	gap := sequence - at.sequence
-	if gap == 0 {
+	headers := at.headers || m.headers != 0
+	if gap == 0 && headers == at.headers {
 		c.data = binary.AppendUvarint(c.data, di<<1)
 	} else {
 		c.data = binary.AppendUvarint(c.data, di<<1|1)
+		if headers != at.headers {
+			c.data = append(c.data, 0)
+		}
 		c.data = binary.AppendUvarint(c.data, gap)
 	}
 	c.data = binary.AppendUvarint(c.data, uint64(p))
 	c.data = binary.AppendUvarint(c.data, uint64(m.size))
 	c.data = binary.AppendUvarint(c.data, uint64(m.wall-at.wall))
+	if headers {
+		c.data = binary.AppendUvarint(c.data, uint64(m.headers))
+	}
 	c.count++
-	*at = cursor{off: len(c.data), n: c.count, sequence: sequence + 1, index: m.index, position: m.position, wall: m.wall}
+	*at = cursor{off: len(c.data), n: c.count, sequence: sequence + 1, index: m.index, position: m.position, headers: headers, wall: m.wall}
 }
 
 // next returns the message at the cursor, its sequence number, and the cursor of the
@@ -278,6 +319,10 @@ func (c *chunk) next(at cursor) (uint64, packed, cursor) {
 		sequence = c.first
 	}
 	if di&1 != 0 {
+		if b[n] == 0 {
+			at.headers = true
+			n++
+		}
 		gap, k := binary.Uvarint(b[n:])
 		n += k
 		sequence += gap
@@ -293,7 +338,11 @@ func (c *chunk) next(at cursor) (uint64, packed, cursor) {
 	if di == 0 {
 		m.position += at.position
 	}
-	return sequence, m, cursor{off: at.off + n, n: at.n + 1, sequence: sequence + 1, index: m.index, position: m.position, wall: m.wall}
+	if at.headers {
+		headers, k := binary.Uvarint(b[n:])
+		m.headers, n = uint16(headers), n+k
+	}
+	return sequence, m, cursor{off: at.off + n, n: at.n + 1, sequence: sequence + 1, index: m.index, position: m.position, headers: at.headers, wall: m.wall}
 }
 
 // nextChecked is like chunk.next, for bytes that cannot be trusted. ok is false if they are invalid.
@@ -309,12 +358,20 @@ func nextChecked(data []byte, at cursor) (sequence uint64, m packed, next cursor
 	}
 	ok = true
 	di := read(math.MaxUint64)
+	headers := at.headers
 	if di&1 != 0 {
+		if off < len(data) && data[off] == 0 {
+			headers = true
+			off++
+		}
 		read(maxSequence - at.sequence) // gap
 	}
 	position := read(math.MaxUint32)
-	read(api.MaxMessageBytesV4) // size
-	read(math.MaxUint64)        // the difference of wall clocks is negative after the clock was set back
+	read(api.MaxMessageBytesV4)
+	read(math.MaxUint64) // the difference of wall clocks is negative after the clock was set back
+	if headers {
+		read(math.MaxUint16) // in a history it may exceed the size, see attributeMemory
+	}
 	di >>= 1
 	// Adding the differences must overflow neither the index nor the position.
 	if !ok || di > math.MaxUint64-at.index || (di == 0 && position+uint64(at.position) > math.MaxUint32) {
@@ -442,7 +499,7 @@ func (w *subqueuesWalk) next() message {
 	_, p, _ := from.next()
 	w.walks[n] = from
 	m := p.message()
-	m.subqueue = n
+	m.subqueue = uint24Of(n)
 	return m
 }
 

@@ -68,6 +68,7 @@ const (
 	colPosition
 	colSize
 	colWall
+	colHeaders
 	colLastToken
 	colExpires
 	colEntered
@@ -141,7 +142,8 @@ func (r *rows) putMessage(m *message) {
 		colPosition:   int64(m.position),
 		colSize:       int64(m.size),
 		colWall:       m.wall.int64(),
-		colLastToken:  int64(m.lastToken),
+		colHeaders:    int64(m.headers),
+		colLastToken:  int64(m.lastToken.get()),
 		colExpires:    m.expires.int64(),
 		colEntered:    entered,
 		colMoved:      x.moved,
@@ -151,7 +153,7 @@ func (r *rows) putMessage(m *message) {
 		colHas:        has,
 		colAttempts:   int64(m.attempts),
 		colFailures:   int64(m.failures),
-		colSubqueue:   int64(m.subqueue),
+		colSubqueue:   int64(m.subqueue.get()),
 		colAt:         m.at.int64(),
 		colLastEnd:    int64(m.lastEnd),
 		colFlags:      int64(m.flags),
@@ -171,12 +173,13 @@ func (r *rows) getMessage() message {
 		index:     uint64(v[colIndex]),
 		position:  uint32(v[colPosition]),
 		size:      uint32(v[colSize]),
+		headers:   uint16(v[colHeaders]),
 		wall:      millisOf(v[colWall]),
-		lastToken: uint64(v[colLastToken]),
+		lastToken: uint56Of(uint64(v[colLastToken])),
 		expires:   millisOf(v[colExpires]),
 		attempts:  uint32(v[colAttempts]),
 		failures:  uint32(v[colFailures]),
-		subqueue:  uint32(v[colSubqueue]),
+		subqueue:  uint24Of(uint32(v[colSubqueue])),
 		at:        millisOf(v[colAt]),
 		lastEnd:   api.Cause(v[colLastEnd]),
 		flags:     flags(v[colFlags]),

@@ -44,6 +44,25 @@ func (s *state) giveRoute(q *queue, user string) {
 	}
 }
 
+// followsPolicyKey reports whether an administrator's change only gives the declared dead-letter exchange of a
+// queue the routing key of its policy, or removes that key. The route then keeps its owner: the program has chosen
+// the exchange, and must not get the administrator's rights for it.
+func (s *view) followsPolicyKey(x *session, q *queue, c *api.OptionsChange, next *queueOptions) bool {
+	was, now := q.rules().DeadLetterRoute, next.get().Rules.DeadLetterRoute
+	if s.version < policy.RouteKeyVersion || !c.Set.Rules.DeadLetterRoute.Set || !was.Set || was.Exchange != now.Exchange ||
+		!s.access.Rules.May(x.user(), access.Admin, "") {
+		return false
+	}
+	declared := next.labels().parse(q.name)
+	key, hasKey := declared.PolicyKey()
+	if !declared.HasArgument(policy.DeadExchange) || hasKey != now.HasKey || key != now.Key {
+		return false
+	}
+	// The update for a policy names the declaration, and may run twice. An administrator who sets the route by
+	// hand becomes its owner, unless that only adds the key of the policy.
+	return labelSet(c.Set.Labels).isDeclared() || (hasKey && was != now)
+}
+
 // passPolicyFeeds gives the built-in administrator the feeds of policies whose owners are no administrators
 // any more. old has the users before a change, or is nil; see feed.NewSuccession.
 func (s *state) passPolicyFeeds(old *access.Rules) {

@@ -89,3 +89,39 @@ func TestAnOperatorPolicyBindsFromVersion5(t *testing.T) {
 	require.Equal(t, api.CodeOK, ttl("ops", 0))
 	d.ok(&command.QueueOptions{OpHeader: d.as("ann"), Queue: "q", Change: api.OptionsChange{RemoveRules: api.RuleMaxReady}}) // of the ordinary policy
 }
+
+func TestAStandardExchangeIsStoredWhileAPolicyGivesItAnAlternate(t *testing.T) {
+	d := newPolicyDriver(t, access.Policy{Vhost: "/", Name: "a", Owner: "ops", Definition: []byte(`{"alternate-exchange":"x"}`)})
+	set := func(alternate string) {
+		d.do(&command.ExchangeCreate{OpHeader: d.as("ops"), Name: "amq.topic", PolicyOwner: "ops", Exchange: api.Exchange{Type: api.ExchangeTopic, Alternate: alternate}})
+	}
+	d.ok(&command.SetVersion{Version: 10})
+	set("x")
+	require.False(t, d.s.HasName("amq.topic"))
+
+	d.ok(&command.SetVersion{Version: 11})
+	set("x")
+	b := api.Binding{Source: "amq.topic", Destination: "amq.direct", ToExchange: true}
+	for _, change := range []func(){
+		func() { d.ok(&command.Bind{OpHeader: d.as("ops"), Binding: b}) },
+		func() { d.ok(&command.Unbind{OpHeader: d.as("ops"), Binding: b}) },
+	} {
+		change()
+		definitions, err := concrete(d.s.CopyDefinitions())
+		require.NoError(t, err)
+		for _, s := range []*state{d.s, copyOf(t, d.s), definitions} {
+			require.NoError(t, s.Check())
+			list, _ := s.Exchanges().List("amq.topic", "", 10)
+			require.Len(t, list, 1)
+			require.Equal(t, "x", list[0].Exchange.Alternate)
+			require.Equal(t, "ops", list[0].Owner)
+			require.True(t, s.HasName("amq.topic"), "its name cannot move")
+		}
+	}
+
+	d.setUsers(access.User{Name: "ops"})
+	require.Equal(t, access.AdminUser, d.s.exchanges.Get("amq.topic").Owner)
+	set("amq.topic")
+	require.False(t, d.s.HasName("amq.topic"))
+	require.NoError(t, d.s.Check())
+}

@@ -136,7 +136,7 @@ func (x *probeSearch) consider(n uint32, sequence uint64, m message) {
 	best := &x.best
 	// The last comparison is true for a later message if the newest is wanted, and otherwise for an earlier one.
 	if m.attempts < best.message.attempts || (m.attempts == best.message.attempts && x.newest == (sequence > best.sequence)) {
-		m.subqueue = n
+		m.subqueue = uint24Of(n)
 		best.subqueue, best.sequence, best.message = n, sequence, m
 	}
 }

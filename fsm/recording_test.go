@@ -17,9 +17,12 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/recorded"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // TestRecordLogs writes the logs of the newest machine version when it is released.
@@ -221,6 +224,14 @@ var testsOfUsers = []namedTest{
 	{"turns of paced queues", TestPacedQueuesGetTheirTokensInTurn},
 	{"trims that wait", TestALoweredLimitWaitsForTheEndOfTheBrake},
 	{"trims that go on", TestRoutineTrimsAndDeletingLimitsNeverWait},
+	{"end of a brake", TestABrakeEndsUnlessItIsRepeated},
+	{"stopped trim", TestABrakeStopsATrimThatHasBegun},
+	{"unused queue that waits to trim", TestAnUnusedQueueThatWaitsToTrimEndsAfterTheBrake},
+	{"bytes of a repeated take", TestARepeatedTakeGetsOnlyTheBytesThatItAsksFor},
+	{"take that is sent again", TestTakeThatIsSentAgainMayGainItsAttemptID},
+	{"brake and attempt IDs", leaveShardBraking},
+	{"left jobs with a TTL", leaveJobsWithTTL},
+	{"topics of SNS", publishToSNSTopics},
 }
 
 // testsOfUpgrades choose their machine versions themselves.
@@ -249,6 +260,7 @@ var testsOfUpgrades = []namedTest{
 	{"refused brakes", TestABrakeNeedsVersion10AndItsFigures},
 	{"acks before the brake", TestAcksBeforeVersion10CountOnNoReplica},
 	{"ends of pacings", TestFewPacingsEndInOneEntryFromVersion10On},
+	{"labels of exchanges", TestOnlyTheLabelsOfSQSChangeInAnExchange},
 }
 
 // recordTests runs tests, and records the entries of their drivers. It raises each driver to the
@@ -363,7 +375,7 @@ func keepLetters(t *testing.T) {
 	const own, timeout = `"drop-dead-letters":false,"dedup-window":"1h","dedup-capacity":100`, `"consumer-timeout":60000`
 	d := newUsersDriver(t)
 	p := access.Policy{Vhost: "/", Name: "protect", Pattern: ".*", Definition: []byte("{" + own + "," + timeout + "}"), Operator: true}
-	extras := access.Extras{Policies: []access.Policy{policy.ToStore(p, int(command.VersionCurrent))}}
+	extras := access.Extras{Policies: []access.Policy{policy.ToStore(p)}}
 	d.ok(&command.AccessSet{Revision: d.s.access.Rules.Revision(), Extras: extras.Encode()})
 	labels := declaredAs(fmt.Sprintf(`{%q:{%s},"operator_policy":"protect",%q:{%s}}`, vhost.SettingsField, own, vhost.PolicyField, timeout))
 	for i, route := range []api.DeadLetterRoute{{}, {Set: true, Exchange: "missing"}} {
@@ -594,6 +606,85 @@ func closeDuringJobs(t *testing.T) {
 		if q := d.s.queueNamed(fmt.Sprint("q", i)); (q.sequences > 10) != passed || q.messageCount() != 10 {
 			t.Errorf("%s has %d messages, and has used %d places", q.name, q.messageCount(), q.sequences)
 		}
+	}
+}
+
+// leaveShardBraking has a brake, a queue at its window, a trim that waits, a recent ack and takes with attempt IDs,
+// both in its middle and at its end.
+func leaveShardBraking(t *testing.T) {
+	d := newBrakeDriver(t, command.VersionCurrent, "window", "trim", "acked", "repeated")
+	d.settleFirst(d.take("acked"), api.ActionAck)
+	d.step(0, slowBrake, d.consume("window", 1))
+	d.setRules("trim", api.QueueRules{MaxReady: api.LimitOf(20)})
+	for round := range 30 {
+		d.step(1000, slowBrake, &command.Take{OpHeader: d.op(), Queue: "repeated", MaxMessages: 2, QueueLease: true, Door: "sqs", AttemptID: fmt.Sprint(round / 10)})
+	}
+	if len(d.s.SlowedQueues()) != 2 || d.queue("repeated").Leased != 6 {
+		t.Errorf("slowed: %+v, repeated: %+v", d.s.SlowedQueues(), d.queue("repeated"))
+	}
+}
+
+// leaveJobsWithTTL leaves the oldest message of a queue again and again. It expires soon or late, and the messages
+// behind it have a TTL or none.
+func leaveJobsWithTTL(t *testing.T) {
+	d := newDriver(t)
+	lives := [][2]uint64{{0, 0}, {3_000_000, 0}, {3_000_000, 3_000_000}, {10_000_000, 0}}
+	for i, life := range lives {
+		d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: fmt.Sprint("q", i), Settings: api.QueueSettings{Retry: api.RetryFixed}})
+		for _, ttl := range life {
+			d.ok(&command.Publish{OpHeader: d.op(), Queue: fmt.Sprint("q", i), Count: 1, Records: recordsOfKind(1, 4, record.Message{TTLMillis: ttl})})
+		}
+	}
+	for range 2 * endlessFailures {
+		d.lease += 30_000
+		for i := range lives {
+			c := &command.Settle{}
+			for _, e := range d.ok(&command.Consume{OpHeader: d.op(), Queue: fmt.Sprint("q", i), Consumer: 1, CreditMessages: 1}).Effects {
+				c.Items = append(c.Items, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Action: api.ActionNack, Reason: api.ReasonLeft})
+			}
+			cancel := &command.Cancel{OpHeader: d.op(), Consumer: 1}
+			c.OpHeader = d.op()
+			d.do(cancel, c)
+		}
+	}
+}
+
+// publishToSNSTopics stores a standard and a FIFO topic as the SQS door does. It changes their tags and a filter,
+// and publishes new, repeated and reused deduplication IDs, also in commits.
+func publishToSNSTopics(t *testing.T) {
+	d := newDriver(t)
+	for _, suffix := range []string{"", ".fifo"} {
+		topic, labels := "events"+suffix, []api.Label{{Name: snstopic.Label, Value: "true"}}
+		d.ok(&command.ExchangeCreate{OpHeader: d.op(), Name: topic, Exchange: api.Exchange{Labels: labels}})
+		var keys []string
+		for _, queue := range []string{"all" + suffix, "filtered" + suffix} {
+			d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: queue, Settings: api.QueueSettings{DedupMs: 300_000, DedupCapacity: 100}})
+			first := api.Binding{Source: topic, Destination: queue, Key: snstopic.Key(topic, queue), Arguments: snstopic.NextRevision(nil, nil)}
+			second := first
+			second.Arguments = snstopic.NextRevision(table.Append(nil, snstopic.FilterPolicy, table.Text(`{"kind":["paid"]}`)), first.Arguments)
+			d.ok(&command.Bind{OpHeader: d.op(), Binding: first})
+			d.ok(&command.Bind{OpHeader: d.op(), Binding: second})
+			d.ok(&command.Unbind{OpHeader: d.op(), Binding: first})
+			keys = append(keys, first.Key)
+		}
+		for n := range 8 {
+			tag := []api.Label{{Name: fmt.Sprint("sqs.tag.", n), Value: "x"}}
+			d.ok(&command.ExchangeRelabel{OpHeader: d.op(), Name: topic, Set: tag, Remove: []string{fmt.Sprint("sqs.tag.", n-2)}})
+			m := record.Message{Body: fmt.Append(nil, n%4)}
+			if suffix != "" {
+				m.GroupKey, m.DedupID = "g", fmt.Sprint(n%2)
+			}
+			to := routed.Address{Exchange: topic, Keys: keys[:1+n%2]}
+			if d.s.version >= command.VersionMarks {
+				to.Mark = routed.First
+			}
+			message := addressed(t, m, to)
+			d.do(&command.Route{OpHeader: d.op(), Count: 1, Records: message})
+			d.do(&command.Commit{OpHeader: d.op(), Publishes: []command.CommitPublish{{Count: 1, Records: message}}})
+		}
+	}
+	if q := d.queue("all.fifo"); q.Ready != 2 {
+		t.Errorf("the FIFO queue has not stored each ID once: %+v", q)
 	}
 }
 

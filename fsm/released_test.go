@@ -29,6 +29,7 @@ var releases = []release{
 	{7, command.KindPoliciesDone, api.CauseWaiting, nil},
 	{8, command.KindPace, api.CauseWaiting, nil},
 	{9, command.KindPace, api.CauseWaiting, nil},
+	{10, command.KindExchangeRelabel, api.CauseIDReused, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During

@@ -29,9 +29,10 @@ const (
 type LoopRemedy uint8
 
 const (
-	LoopNeedsBackoff LoopRemedy = iota // the messages fail, and the queue has no backoff
-	LoopNeedsLimit                     // they fail, and backoff would not delay them
-	LoopNeedsPause                     // no failure counts, so no retry setting applies; the operator must pause the queue
+	LoopNeedsBackoff  LoopRemedy = iota // the messages fail, and the queue has no backoff
+	LoopNeedsLimit                      // they fail, and backoff would not delay them
+	LoopNeedsPause                      // no failure counts, so no retry setting applies; the operator must pause the queue
+	LoopNeedsFailures                   // the same, because workers of AMQP 1.0 release the messages
 )
 
 // RequeueLoop describes the last return of a message in a requeue loop.
@@ -70,7 +71,8 @@ func (s *view) RequeueLoop(queueID uint64, wallMillis int64) (_ RequeueLoop, run
 // rule 1, it updates the queue's loop, and chooses the remedy to suggest.
 func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending, delay int64) {
 	returns := e.loopCount(c, l, m)
-	if delay >= loopBackoffMillis || returns < 2 { // it has backoff, or is no repeated return
+	released := e.reason == api.ReasonReleased && e.delay == 0    // its short wait ends no loop
+	if (delay >= loopBackoffMillis && !released) || returns < 2 { // it has backoff, or is no repeated return
 		return
 	}
 	// A consumer without a prefetch limit goes through the whole backlog before it sees a message again. Ten such
@@ -93,6 +95,8 @@ func (s *state) noteLoop(q *queue, c *consumer, l *lease, m *message, e *ending,
 	}
 	remedy := LoopNeedsPause
 	switch {
+	case released:
+		remedy = LoopNeedsFailures
 	case q.deadLetter == 0: // a dead-letter queue has no settings of its own
 	// Backoff would delay a failure of the message, and also one of a service behind the consumer (downstream). It
 	// would not replace a delay that the consumer has named. Nor would it help with SQS (sqsDoor; a door is the
@@ -140,7 +144,7 @@ func (e *ending) loopCount(c *consumer, l *lease, m *message) uint32 {
 	switch {
 	case e.cause == api.CauseExpired && l.millis > 0: // the lease was its backoff, as in SQS
 		return 0
-	case e.failed || e.downstream || e.abandoned():
+	case e.failed || e.downstream || e.unblamed():
 		return failed
 	// A consumer that stops also returns the messages that it had only prefetched, and these cause no loop. So a
 	// return without a failure counts only if work on the message may have begun (e.lost). It is taken as not begun

@@ -21,6 +21,8 @@ func (s *view) retryPlace(q *queue, c *consumer, sequence uint64, m *message, e 
 	switch {
 	case e.reason == api.ReasonLeft:
 		return s.placeOfLeft(q, sequence, m, delay)
+	case e.reason == api.ReasonReleased:
+		return s.placeOfReleased(q, sequence, m, delay)
 	case e.abandoned():
 		return retryPlace{delay: delay, atBack: q.abandonsAtBack(v, m, delay)}
 	case endless && c.taker.Door == sqsDoor && v.SlowsEndlessRetries():
@@ -50,8 +52,7 @@ func (s *state) putRetry(q *queue, sequence uint64, m message, p retryPlace) {
 
 // backsOff reports whether the message gets the queue's backoff.
 func (e *ending) backsOff(v command.Version, m *message) bool {
-	if e.reason == api.ReasonLeft {
-		// It is mostly healthy. So it waits only if it keeps returning, and must not expire meanwhile.
+	if e.probablyHealthy() { // it must not expire while it waits
 		return m.expires.zero() && (m.failedAttempts() > promptAttempts || !v.SparesLeft())
 	}
 	return e.failed || e.downstream || e.abandoned()
@@ -65,6 +66,8 @@ func (e *ending) retryDelay(v command.Version, q *queue, m *message, grows bool)
 	switch {
 	case e.delay != 0 || !e.backsOff(v, m):
 		return int64(e.delay)
+	case e.reason == api.ReasonReleased:
+		return min(retryDelay(&q.settings, m, m.failedAttempts()), releaseWait(m))
 	case e.reason == api.ReasonLeft && v.SparesLeft() && m.failedAttempts() < endlessFailures:
 		return min(retryDelay(&q.settings, m, m.failedAttempts()), growingWait(m.failedAttempts()-promptAttempts-1))
 	case e.downstream && grows, e.abandoned():
@@ -92,5 +95,5 @@ func (q *queue) retriesEndlessly(m *message) bool {
 // requeuesAtBack reports whether a message that retries endlessly goes behind the others, as in RabbitMQ's
 // quorum queues. A delay would not do: two such messages would keep a slow worker busy. A group keeps its order.
 func (q *queue) requeuesAtBack(m *message) bool {
-	return !q.isGroup(m.subqueue) && q.options.labels().isQuorum()
+	return !q.isGroup(m.subqueue.get()) && q.options.labels().isQuorum()
 }

@@ -18,7 +18,10 @@ import (
 
 // routedMessage returns a routed message as a binary.
 func routedMessage(t testing.TB, m record.Message, exchange string, keys ...string) []byte {
-	a := routed.Address{Exchange: exchange, Keys: keys}
+	return addressed(t, m, routed.Address{Exchange: exchange, Keys: keys})
+}
+
+func addressed(t testing.TB, m record.Message, a routed.Address) []byte {
 	message, err := record.Append(a.AppendTo(nil), &m)
 	require.NoError(t, err)
 	return wire.AppendBytes(nil, message)

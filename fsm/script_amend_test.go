@@ -29,6 +29,7 @@ func (l *scriptLine) amend(h command.OpHeader) *command.Amend {
 	}
 	if !l.flag("without-ids") { // as the leader does
 		a.DedupIDs = l.r.s.RecordsToIdentify(a).DedupIDs()
+		a.Priorities = l.r.s.RecordsToRank(a).Priorities()
 	}
 	return a
 }

@@ -12,12 +12,15 @@ func (l *scriptLine) list(key string) []string {
 	return strings.FieldsFunc(l.text(key), func(c rune) bool { return c == ',' })
 }
 
-// options parses: [labels=name:value,...] [fill=name:length] [target=queue], and rules.
+// options parses: [labels=name:value,...] [declaration=JSON] [fill=name:length] [target=queue], and rules.
 func (l *scriptLine) options() api.QueueOptions {
 	o := api.QueueOptions{DeadLetterTarget: l.text("target"), Rules: l.rules()}
 	for _, text := range l.list("labels") {
 		name, value, _ := strings.Cut(text, ":")
 		o.Labels = append(o.Labels, api.Label{Name: name, Value: value})
+	}
+	if text := l.text("declaration"); text != "" { // unlike other labels, it may have commas
+		o.Labels = append(o.Labels, api.Label{Name: "amqp.declaration", Value: text})
 	}
 	if name, length, ok := strings.Cut(l.text("fill"), ":"); ok {
 		o.Labels = append(o.Labels, api.Label{Name: name, Value: strings.Repeat("x", int(l.parse(length)))})
@@ -43,7 +46,7 @@ func (l *scriptLine) rules() api.QueueRules {
 	return r
 }
 
-// changeOptions parses: options s1 q [remove=name,...] [no-target] [no-unique] [no-replace] [no-wait], and options.
+// changeOptions parses: options s1 q [remove=name,...] [no-target] [no-unique] [no-replace] [no-wait] [no-auto-delete], and options.
 func (l *scriptLine) changeOptions(h command.OpHeader) command.Command {
 	var rules api.RuleSet
 	if l.flag("no-unique") {
@@ -51,6 +54,9 @@ func (l *scriptLine) changeOptions(h command.OpHeader) command.Command {
 	}
 	if l.flag("no-replace") {
 		rules |= api.RuleUniqueReplace
+	}
+	if l.flag("no-auto-delete") {
+		rules |= api.RuleAutoDelete
 	}
 	if l.flag("no-wait") {
 		rules |= api.RuleWaitForRetry

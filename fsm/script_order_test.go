@@ -5,6 +5,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // The attributes and outputs of scripts for the order of deliveries.
@@ -27,6 +28,10 @@ func (l *scriptLine) message() record.Message {
 	if l.text("priority") != "" {
 		p := uint8(l.num("priority", 0))
 		m.Priority = &p
+	}
+	if p := uint8(l.num("amqp-priority", 0)); p != 0 { // as the AMQP door stores it
+		m.Priority = new(min(p, record.PriorityMax))
+		m.Envelope = &record.Envelope{Properties: (&table.Properties{Priority: p}).AppendTo(nil)}
 	}
 	l.times(&m)
 	return m

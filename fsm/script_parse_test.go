@@ -75,6 +75,13 @@ func (l *scriptLine) num(key string, otherwise uint64) uint64 {
 	return l.parse(v)
 }
 
+func (l *scriptLine) credit() uint32 {
+	if l.text("credit") == "none" {
+		return api.NoCredit
+	}
+	return uint32(l.num("credit", 0))
+}
+
 func (l *scriptLine) parse(v string) uint64 {
 	n, err := strconv.ParseUint(v, 10, 64)
 	l.r.must(err)
@@ -203,11 +210,12 @@ func (l *scriptLine) operation() command.Command {
 		return &command.Settle{OpHeader: h, Items: l.items()}
 	case "consume":
 		return &command.Consume{OpHeader: h, Consumer: uint32(l.parse(l.word(2))), Queue: l.word(3),
-			CreditMessages: uint32(l.num("credit", 0)), CreditBytes: uint32(l.num("bytes", 0)),
-			Concurrency: uint32(l.num("handlers", 0)), NoAck: l.flag("noack"), LeaseMillis: uint32(l.num("lease", 0)), Sole: l.flag("sole")}
-	case "setcredit": // setcredit s1 1 [credit=N] [bytes=N]
+			CreditMessages: l.credit(), CreditBytes: uint32(l.num("bytes", 0)),
+			Concurrency: uint32(l.num("handlers", 0)), NoAck: l.flag("noack"), LeaseMillis: uint32(l.num("lease", 0)), Sole: l.flag("sole"),
+			Priority: int64(l.num("priority", 0))}
+	case "setcredit": // setcredit s1 1 [credit=N|none] [bytes=N]
 		return &command.SetCredit{OpHeader: h, Consumer: uint32(l.parse(l.word(2))),
-			CreditMessages: uint32(l.num("credit", 0)), CreditBytes: uint32(l.num("bytes", 0))}
+			CreditMessages: l.credit(), CreditBytes: uint32(l.num("bytes", 0))}
 	case "take": // take s1 q [max=N] [bytes=N] [lease=N] [attempt=ID]
 		_, ownLease := l.get("lease")
 		return &command.Take{OpHeader: h, Consumer: 100, Queue: l.word(2), MaxMessages: uint32(l.num("max", 0)),

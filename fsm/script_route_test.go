@@ -22,12 +22,15 @@ func (l *scriptLine) route(h command.OpHeader) command.Command {
 	return c
 }
 
-// routed returns a message for the address exchange/key,key. The line may have its attributes, and
+// routed returns a message for the address [mark@]exchange/key,key. The line may have its attributes, and
 // [headers=name:text,...] [if-delayed] [dead-letter] [except=queue,...].
 func (l *scriptLine) routed(address string) []byte {
 	exchange, keys, _ := strings.Cut(address, "/")
 	a := routed.Address{Exchange: exchange, Keys: strings.Split(keys, ","), Except: l.list("except"),
 		DelayIfDelayed: l.flag("if-delayed"), DeadLetter: l.flag("dead-letter")}
+	if mark, rest, marked := strings.Cut(exchange, "@"); marked {
+		a.Exchange, a.Mark = rest, map[string]routed.Mark{"first": routed.First, "further": routed.Further, "filtered": routed.Filtered}[mark]
+	}
 	m := l.message()
 	m.Body = []byte(strings.Repeat("x", int(l.num("size", 10))))
 	for _, text := range l.list("headers") {

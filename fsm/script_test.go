@@ -311,6 +311,8 @@ func (r *script) look(f []string) {
 		r.lookSchedules()
 	case "exchanges":
 		r.lookExchanges()
+	case "traffic":
+		r.lookTraffic(f[1])
 	case "options":
 		r.lookOptions(f[1])
 	case "messages":
@@ -400,6 +402,9 @@ func (r *script) lookTrace(id string) {
 		if e.Detail != "" {
 			fmt.Fprintf(&r.out, " %q", e.Detail)
 		}
+		if e.Exchange != "" {
+			fmt.Fprintf(&r.out, " exchange=%s key=%q", e.Exchange, e.Key)
+		}
 		fmt.Fprintln(&r.out)
 	}
 }
@@ -456,6 +461,6 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseSettings: "settings", api.CauseFilter: "filter", api.CauseOtherTopic: "other_topic", api.CausePlainQueue: "plain_queue",
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
 	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
-	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange", api.CauseIDReused: "id_reused",
+	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange", api.CauseIDReused: "id_reused", api.CauseSNSTopic: "sns_topic",
 	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached", api.CauseIDTaken: "id_taken", api.CauseWaiting: "waiting",
 	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

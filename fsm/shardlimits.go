@@ -3,7 +3,7 @@ package fsm
 import (
 	"cmp"
 
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -29,6 +29,9 @@ func (s *view) NoteLimits(all *limit.Uses) {
 	note(limit.Schedules, s.schedules.Len(), s.bounds.Schedules)
 	note(limit.ScheduleBytes, s.schedules.Bytes(), s.bounds.ScheduleBytes)
 	note(limit.LabelBytes, int(s.labelMemory), s.bounds.Labels)
+	if t := s.LargestFIFOTopic(); t.IDs > 0 {
+		limit.Note(all, limit.Dedup, t.IDs, api.MaxDedupCapacity, t.Name)
+	}
 	s.noteShares(all)
 }
 

@@ -55,6 +55,9 @@ func (f *frameWriter) queue(q *queue) bool {
 	if f.version.SharesQueues() {
 		b = wire.AppendString(b, q.creator)
 	}
+	if f.version.AwaitsCredit() {
+		b = q.creditWait.append(b)
+	}
 	f.b = appendSubscription(appendOptions(b, q, f.version), q)
 	if f.hasUsers && q.subscription != nil {
 		f.b = wire.AppendString(f.b, q.subscription.owner)
@@ -95,6 +98,9 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	}
 	if s.version.SharesQueues() {
 		q.creator = c.StringMax(api.MaxPrincipalBytes)
+	}
+	if s.version.AwaitsCredit() {
+		x.creditWait(c, q)
 	}
 	x.options(c, q)
 	x.subscription(c, q)
@@ -233,6 +239,9 @@ func (x *restorer) subqueue(c *wire.Cursor) error {
 		given: c.Uint32(), last: readCounter(c), parked: c.Bool(), deadLettering: c.Bool()}
 	if last, _, _ := q.subqueues.all.Max(); last >= l.number { // also refuses 0, which stands for no subqueue
 		return fmt.Errorf("subqueue %d of queue %d after %d", l.number, q.id, last)
+	}
+	if l.priority > api.HighestPriority && !x.s.version.HasHighPriorities() {
+		return fmt.Errorf("subqueue %d of queue %d has the priority %d", l.number, q.id, l.priority)
 	}
 	if fault := q.subqueueFault(l); fault != "" {
 		return fmt.Errorf("subqueue %d of queue %d: %s", l.number, q.id, fault)
@@ -501,11 +510,17 @@ func (f *frameWriter) consumer(c *consumer) bool {
 	if f.version.AllowsSoleConsumers() {
 		b = wire.AppendBool(b, c.sole)
 	}
+	if f.version.AwaitsCredit() {
+		b = wire.AppendBool(b, c.grows)
+	}
 	if f.version.ProbesWithoutResults() {
 		b = c.breaker.append(b, f.version)
 	}
 	if a := c.absence; f.version.AwaitsConsumers() {
 		b = wire.AppendUint(wire.AppendUint(wire.AppendInt(b, a.until), uint64(a.messages)), uint64(a.bytes))
+	}
+	if f.version.RanksConsumers() {
+		b = wire.AppendInt(b, c.priority)
 	}
 	if c.isTake() { // the reader recognizes a take by its session, which is 0
 		b = wire.AppendString(wire.AppendString(b, c.taker.User), c.taker.Door)
@@ -538,12 +553,16 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 		y.leasedBytes += uint64(n)
 	}
 	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
+	y.grows = s.version.AwaitsCredit() && c.Bool()
 	if s.version.ProbesWithoutResults() {
 		y.breaker = x.breaker(c, timerConsumerBreaker, y.serial)
 	}
 	if s.version.AwaitsConsumers() {
 		s.timers.move(timerAwaited, y.serial, &y.absence.until, readDeadline(c))
 		y.absence.messages, y.absence.bytes = c.Uint32(), c.Uint32()
+	}
+	if s.version.RanksConsumers() {
+		y.priority = c.Int()
 	}
 	if y.session == 0 && s.version.AllowsTakes() { // a take (take.go) belongs to a user, not to a session
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}

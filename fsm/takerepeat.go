@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -44,6 +45,23 @@ func (s *view) takeToRepeat(q *queue, id attemptID, now int64) *consumer {
 func (s *view) CanRepeatTake(queueID uint64, user, id string, leaseMillis int64) bool {
 	q, ok := s.queues.Get(queueID)
 	return ok && s.takeToRepeat(q, attemptID{user, id}, max(leaseMillis, s.clock.LeaseMillis)) != nil
+}
+
+func (s *view) RepeatableTakes(queueID uint64, user string, leaseMillis int64, most int) (ids []string) {
+	q, ok := s.queues.Get(queueID)
+	if !ok {
+		return nil
+	}
+	for id := range q.attemptIDs {
+		if len(ids) == most {
+			break
+		}
+		if id.user == user && s.takeToRepeat(q, id, max(leaseMillis, s.clock.LeaseMillis)) != nil {
+			ids = append(ids, id.id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // repeatTake lets the leases of a take begin again with a new length, and sends them to a session.

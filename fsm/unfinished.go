@@ -49,7 +49,7 @@ func (q *queue) noteTrim(trimmed bool, now int64) {
 	if trimmed && q.trend.newLimit && !q.dropsDead(api.DeathOverflow) {
 		q.trend.trimmedAt = now
 	}
-	q.trend.newLimit = q.trend.newLimit && q.readyCause(amount{}) != api.CauseNone
+	q.trend.newLimit = q.trend.newLimit && q.readyCause(load{}) != api.CauseNone
 }
 
 func (q *queue) noteAck(now int64) {

@@ -35,7 +35,7 @@ const (
 
 // workloadEdition rises when workloads change so that their checkers no longer fit the operations
 // of earlier runs.
-const workloadEdition = 1
+const workloadEdition = 2
 
 // savedOptions returns the options that repeat the run.
 func (s *session) savedOptions(p plan) map[string]string {

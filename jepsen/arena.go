@@ -61,7 +61,7 @@ type arena struct {
 	seed    uint64
 	nemesis nemesis
 	backlog bool            // the run has workload.SetBacklog
-	amqp    bool            // a workload needs --amqp, which older programs lack
+	amqp    bool            // a workload needs --amqp
 	sqs     bool            // a workload needs --api
 	ctx     context.Context // ends with the run
 	rand    *rand.Rand      // of the nemesis

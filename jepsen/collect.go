@@ -160,9 +160,14 @@ func checkers(nemesis string, set workload.Set, loads []workload.Workload, scale
 	after, frozen := part(healed), part(frozenFloor(nemesis))
 	replay := logcheck.Replay{Operations: part(compared), Deliveries: part(delivered), Indexes: part(applied)}
 	native := len(loads) == 0 || slices.ContainsFunc(loads, func(w workload.Workload) bool { return !workload.UsesAMQP(w) && !workload.UsesSQS(w) })
-	if !native || (set != workload.SetCore && set != workload.SetProtocols) {
+	core := namesOf(workload.Core())
+	busy := len(loads) == 0 || slices.ContainsFunc(loads, func(w workload.Workload) bool { return slices.Contains(core, w.Name()) })
+	if !busy || (set != workload.SetCore && set != workload.SetProtocols) {
 		after, frozen = after/busier, frozen/busier
 		replay.Operations, replay.Deliveries = replay.Operations/busier, replay.Deliveries/busier
+	}
+	if !busy && set == workload.SetProtocols && native {
+		replay.Indexes /= busier // the workload replay has few clients
 	}
 	if !native {
 		after, frozen, replay.Operations = 0, 0, 0 // neither checker counts the operations of AMQP and SQS

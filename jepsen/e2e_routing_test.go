@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // routing is a cluster with the shards main, billing and memory, and a queue in each.
@@ -25,7 +26,6 @@ var (
 func TestClientRoutesToRealShards(t *testing.T) {
 	s := start(t, nodes.Options{})
 	early := s.dial(s.cluster.URL(1)) // it has connected without a layout
-	s.await(func() bool { _, g := s.cluster.AwaitLeader(s.t, s.admin); return g.MachineVersion >= 3 }, "machine version 3")
 	_, err := s.admin.CreateShard(s.ctx, "billing", client.ShardSettings{})
 	require.NoError(t, err)
 	require.NoError(t, s.admin.CreateQueue(s.ctx, "orders", client.QueueSettings{}))
@@ -52,7 +52,7 @@ func (r routing) findsMessages(t *testing.T, conn *client.Conn) {
 			found = append(found, m.ID)
 		}
 		require.Equal(t, []client.MessageID{receipt.ID}, found)
-		trace, err := conn.Trace(r.ctx, receipt.ID)
+		trace, err := conn.TimelineOf(r.ctx, receipt.ID)
 		require.NoError(t, err)
 		require.Equal(t, queue, trace.Events[0].Queue)
 		edited, err := conn.EditMessage(r.ctx, queue, client.MessageRef{ID: receipt.ID}, client.Message{Body: []byte("new")})
@@ -88,10 +88,8 @@ func (r routing) worksInMemory(t *testing.T) {
 	info, err := conn.Queue(r.ctx, "count")
 	require.NoError(t, err)
 	require.EqualValues(t, 2, info.Ready)
-	//lint:ignore SA1019 programs use it
-	require.NoError(t, conn.UpdateQueue(r.ctx, "count", info.Settings))
-	//lint:ignore SA1019 programs use it
-	require.ErrorIs(t, conn.UpdateQueue(r.ctx, "count", client.QueueSettings{}), client.ErrOtherDurability)
+	require.NoError(t, conn.ChangeQueue(r.ctx, "count", client.QueueChange{Named: api.AllSettings, Settings: info.Settings}))
+	require.ErrorIs(t, conn.ChangeQueue(r.ctx, "orders", client.QueueChange{Named: api.AllSettings, Settings: info.Settings}), client.ErrOtherDurability)
 }
 
 func (r routing) changesDurability(t *testing.T) {

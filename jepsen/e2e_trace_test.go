@@ -49,7 +49,7 @@ func traceUnderKills(s *scene) {
 		}
 		all = append(all, gone{r.ID, s.deaths()})
 		one := all[rand.N(len(all))]
-		trace, err := reader.Trace(s.ctx, one.id)
+		trace, err := reader.TimelineOf(s.ctx, one.id)
 		require.NoError(s.t, err)
 		if !s.lifeOf(trace) {
 			require.Greater(s.t, trace.FromIndex, one.id.Index, "%v is neither known nor reported as forgotten: %+v", one.id, trace)
@@ -64,7 +64,7 @@ func traceUnderKills(s *scene) {
 	for i, n := range s.cluster.Nodes() {
 		c := s.dial(s.cluster.URL(i), client.WithFollowLeader(false))
 		s.await(func() bool {
-			trace, err := c.Trace(s.ctx, last, client.Stale())
+			trace, err := c.TimelineOf(s.ctx, last, client.Stale())
 			return err == nil && (s.lifeOf(trace) || trace.FromIndex > last.Index)
 		}, n.Name+" to know what became of the last message")
 	}
@@ -73,7 +73,7 @@ func traceUnderKills(s *scene) {
 
 // lifeOf reports whether a trace has every event of a message that was published,
 // delivered and acked.
-func (s *scene) lifeOf(t client.Trace) bool {
+func (s *scene) lifeOf(t client.Timeline) bool {
 	s.t.Helper()
 	n := len(t.Events)
 	if n < 3 || t.Events[0].Kind != api.TracePublished || t.Events[n-1].Kind != api.TraceAcked {

@@ -223,7 +223,9 @@ func TestWorkerThatFeedsItsHeldQueueGoesOn(t *testing.T) {
 func TestQueueHeldForSmallerFollowersKeepsItsOrderThroughAFailover(t *testing.T) {
 	onDisks(t, []int64{4 * heldDisk, heldDisk, heldDisk}, func(s smallStage) {
 		large := s.cluster.Nodes()[0]
-		s.await(func() bool { return s.admin.TransferLeader(s.ctx, large.Name) == nil && s.leader() == large }, "the large node to lead")
+		s.await(func() bool {
+			return s.admin.TransferShardLeader(s.ctx, api.MainShard, large.Name) == nil && s.leader() == large
+		}, "the large node to lead")
 		s.create(client.QueueSettings{}, "payment", "orders")
 		stored := s.awaitHeld(s.produce(1, "payment"), heldAtLeast)
 		orders, shop := s.work("orders"), s.produce(2, "orders")

@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Faults after which a node returns with an empty disk, another address or another
@@ -153,7 +154,7 @@ func (a *arena) makeLeader(m *machine) error {
 			if a.leader() == m.Name {
 				return true
 			}
-			last = a.admin.TransferLeader(ctx, m.Name)
+			last = a.admin.TransferShardLeader(ctx, api.MainShard, m.Name)
 			return false
 		})
 		if err != nil {
@@ -281,7 +282,7 @@ func upgrade(_ context.Context, a *arena) error {
 		return a.until(ctx, "the new machine version", func() bool {
 			_, g, err := a.cluster.Leader(ctx, a.admin)
 			version = g.MachineVersion
-			return err == nil && version > 1 && g.VersionNote == ""
+			return err == nil && g.VersionNote == ""
 		})
 	})
 	if err == nil && a.o.Secure {

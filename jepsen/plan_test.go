@@ -74,7 +74,7 @@ func TestEveryNemesisMeetsAMQPAndSQS(t *testing.T) {
 	require.Len(t, o.plans(), len(NemesisNames()))
 	for _, p := range o.plans() {
 		require.False(t, p.spare)
-		require.Equal(t, append(namesOf(workload.Core()), "amqp-work", "sqs", "sns"), namesOf(o.loadsOf(p)))
+		require.Equal(t, append(namesOf(workload.Core()), "amqp-work", "amqp10-work", "sqs", "sns", "replay"), namesOf(o.loadsOf(p)))
 		require.Equal(t, defaultTimes[workload.SetCore], o.of(p).Time)
 	}
 }
@@ -87,28 +87,13 @@ func TestLastLineCountsTheRunsLeftOut(t *testing.T) {
 	require.Regexp(t, `ghost=0 left_out=2 FAILED.*\n$`, out.String())
 }
 
-func TestUpgradesHaveTheWorkloadsThatTheOldProgramSupports(t *testing.T) {
-	o := Options{Binary: "ferry", Dir: "report", Set: "features", Nemeses: []string{"kill-one", "upgrade"}}.withDefaults()
-	programWith := func(flag string) string {
-		path := filepath.Join(t.TempDir(), "ferry")
-		require.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\necho "+flag+"\n"), 0o755))
-		return path
+func TestUpgradesHaveAllWorkloads(t *testing.T) {
+	for _, set := range []string{"features", "protocols"} {
+		o := Options{Binary: "ferry", Old: "released", Dir: "report", Set: set, Nemeses: []string{"upgrade"}}.withDefaults()
+		require.Len(t, o.plans(), 1)
+		p := o.plans()[0]
+		require.Equal(t, namesOf(p.set.Workloads()), namesOf(o.loadsOf(p)), set)
 	}
-	for _, o.Old = range []string{"", programWith("--amqp")} {
-		for _, p := range o.plans() {
-			require.Equal(t, namesOf(o.loads(p.set)), namesOf(o.loadsOf(p)), p.name())
-		}
-	}
-	o.Old = programWith("--http")
-	for _, p := range o.plans() {
-		for _, name := range []string{"amqp-work", "amqp-exchanges", "schedules", "unique-jobs"} {
-			require.Equal(t, p.nemesis.name != "upgrade", slices.Contains(namesOf(o.loadsOf(p)), name), "%s in %s", name, p.name())
-		}
-	}
-	o.Workloads = []string{"amqp-work", "schedules", "unique-jobs"}
-	require.Len(t, o.plans(), 1)
-	o.Old, o.Set, o.Workloads = "", "protocols", []string{"sns"}
-	require.Len(t, o.plans(), 1)
 }
 
 // A report has the options that repeat its run, and no others.

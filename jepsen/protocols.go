@@ -56,6 +56,6 @@ func (a *arena) readAWSKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.awsKeys, err = conn.AWSKeys(ctx)
+	a.awsKeys, err = conn.Internal().AWSKeys(ctx)
 	return errors.Join(err, conn.Close())
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -299,36 +298,20 @@ func (o Options) loads(set workload.Set) []workload.Workload {
 	})
 }
 
-// loadsOf returns the workloads of a run. An upgrade may begin below the machine version that some need.
+// loadsOf returns the workloads of a run.
 func (o Options) loadsOf(p plan) []workload.Workload {
 	if p.set == Shards {
 		_, loads := o.dealShards(p)
 		return loads
 	}
-	if p.nemesis.old && o.oldLacksVersion3() {
-		return slices.DeleteFunc(o.loads(p.set), workload.NeedsVersion3)
-	}
-	loads := o.loads(p.set)
-	if p.nemesis.old && slices.Equal(namesOf(loads), []string{new(workload.SNS).Name()}) {
-		return nil // an upgrade waits for traffic, and the old program may have no SNS
-	}
-	return loads
-}
-
-// oldLacksVersion3 reports whether Old is older than machine version 3, which came with the flag --amqp.
-func (o Options) oldLacksVersion3() bool {
-	if o.Old == "" {
-		return false
-	}
-	help, err := exec.Command(o.Old, "server", "--help").Output()
-	return err == nil && !strings.Contains(string(help), "--amqp") // the run reports a program that does not start
+	return o.loads(p.set)
 }
 
 // Options of a session of runs.
 type Options struct {
 	// Binary is the ferry program under test. Required.
 	Binary string
-	// Old is the program with which the run "upgrade" begins; "": Binary with
+	// Old is the last release, with which the run "upgrade" begins; "": Binary with
 	// the machine version before its newest.
 	Old string
 	// Dir is the directory for the report. Required.

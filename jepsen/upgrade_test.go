@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const upgradeMax = 8 * time.Minute
@@ -62,7 +63,7 @@ type rollout struct {
 	fleet   *fleet
 	servers map[string]string // server ID of each node; a rebuilt node gets a new one
 
-	breakers *openBreakers // nil unless the release is the last one
+	breakers *openBreakers
 }
 
 // replaceAll replaces the program of one node after the other.
@@ -85,7 +86,7 @@ func (u *rollout) replace(n *nodes.Node, e edition) {
 		if u.leader() == n {
 			return true
 		}
-		if err := u.admin.TransferLeader(u.ctx, n.Name); err != nil {
+		if err := u.admin.TransferShardLeader(u.ctx, api.MainShard, n.Name); err != nil {
 			u.t.Logf("leadership to %s: %v", n.Name, err)
 		}
 		return false
@@ -97,9 +98,7 @@ func (u *rollout) replace(n *nodes.Node, e edition) {
 		require.True(u.t, other.Running(), "%s ended: %s", other.Name, other.Tail())
 	}
 	u.publishLikePages()
-	if u.breakers != nil {
-		u.breakers.requireWaiting()
-	}
+	u.breakers.requireWaiting()
 }
 
 func (u *rollout) serverIDs() map[string]string {
@@ -119,32 +118,19 @@ func (u *rollout) awaitGroup(what string, met func(client.GroupInfo) bool) {
 	}, what)
 }
 
-// Under load, a cluster of a release is upgraded, downgraded while its machine version is
+// Under load, a cluster of the last release is upgraded, downgraded while its machine version is
 // held, and upgraded again. No message is lost, no node fails, and no replica is rebuilt.
 // The first upgrade also switches compression on.
 // After the version is raised, the cluster refuses a node of the release.
-// Open circuit breakers of the last release keep their messages, and deliver them afterwards.
+// Open circuit breakers keep their messages, and deliver them afterwards.
 func TestRollingUpgrade(t *testing.T) {
-	last := nodestest.LastReleasedVersion(t)
-	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, last) })
-	for version := last - 1; version >= 1; version-- {
-		t.Run(fmt.Sprint("version ", version), func(t *testing.T) { rollingUpgrade(t, version) })
-	}
-}
-
-func rollingUpgrade(t *testing.T, version int) {
+	version := nodestest.LastReleasedVersion(t)
 	f := &fleet{released: nodestest.Release(t, version), version: version, runs: map[string]edition{}}
-	o := nodes.Options{Start: f.start}
-	if version == nodestest.LastReleasedVersion(t) {
-		o.Addresses = nodes.LoopbackWithAMQP
-	}
-	s := startFor(t, o, upgradeMax)
+	s := startFor(t, nodes.Options{Start: f.start, Addresses: nodes.LoopbackWithAMQP}, upgradeMax)
 	u := &rollout{traffic: s.traffic(300), fleet: f}
 	u.servers = maps.Clone(u.serverIDs())
 	u.awaitGroup("the machine version of the release", func(g client.GroupInfo) bool { return g.MachineVersion == version })
-	if version == nodestest.LastReleasedVersion(t) {
-		u.breakers = s.openBreakers()
-	}
+	u.breakers = s.openBreakers()
 
 	u.replaceAll(thisHeld)
 	u.awaitGroup("why the version is held", func(g client.GroupInfo) bool {
@@ -159,7 +145,7 @@ func rollingUpgrade(t *testing.T, version int) {
 	u.replaceAll(theRelease)
 	all := u.cluster.Nodes()
 	for i, n := range all {
-		if u.breakers != nil && i == len(all)-1 {
+		if i == len(all)-1 {
 			u.breakers.failUntilOpen() // old and new nodes must agree on its failed probes
 		}
 		u.replace(n, thisBuild)
@@ -168,10 +154,8 @@ func rollingUpgrade(t *testing.T, version int) {
 		return g.MachineVersion == int(command.VersionCurrent) && g.VersionNote == ""
 	})
 	u.publishLikePages()
-	if u.breakers != nil {
-		u.breakers.requireWaiting()
-		u.breakers.finish()
-	}
+	u.breakers.requireWaiting()
+	u.breakers.finish()
 
 	late := u.follower()
 	healed := u.hurt("replaced", late, false)
@@ -179,11 +163,14 @@ func rollingUpgrade(t *testing.T, version int) {
 	f.set(late.Name, theRelease)
 	require.NoError(t, late.Start())
 	u.awaitGroup("the name of the refused node", func(g client.GroupInfo) bool {
-		return strings.Contains(g.VersionNote, "node "+late.Name+" runs build")
+		return strings.Contains(g.VersionNote, "node "+late.Name+" runs build") || !late.Running()
 	})
 	u.awaitConfirmed(500)
-	require.True(t, late.Running(), "%s ended: %s", late.Name, late.Tail())
-	require.NoError(t, late.Kill())
+	if late.Running() {
+		require.NoError(t, late.Kill())
+	} else { // it has written a snapshot since the raise, which the release refuses
+		require.Regexp(t, `read snapshot .*newer machine version`, late.Tail())
+	}
 	f.set(late.Name, thisBuild)
 	u.restart(late)
 	healed()

@@ -14,9 +14,6 @@ import (
 func (u *rollout) publishLikePages() {
 	const queue = "pages"
 	for _, n := range u.cluster.Nodes() {
-		if n.AMQP() == "" {
-			continue
-		}
 		page := func(work func(*amqp.Channel)) {
 			conn, err := amqp.Dial("amqp://" + n.AMQP())
 			require.NoError(u.t, err)

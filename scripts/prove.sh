@@ -44,7 +44,7 @@ run() {
 	deploy-sqs) make test-overload CELLS=follower/deploy/sqs ;;
 	limit) make test-overload CELLS=follower/limit ;;
 	overloads) seeded test-overload-random SEEDS=10 ;;
-	upgrade) seeded test-upgrade-rolling ;;
+	upgrade) seeded test-upgrade-clusters ;;
 	compatibility) make test-upgrade-compatibility ;;
 	programs) seeded test-programs SEEDS=200 ;;
 	frameworks) make test-frameworks CELLS= ;;

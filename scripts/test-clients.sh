@@ -13,6 +13,7 @@ python=/usr/bin/python3 # the one that has Debian's packages
 for module in boto3 celery pika pycurl flake8 mypy; do
 	need "python3-$module" $python -c "import $module"
 done
+need python3-qpid-proton $python -c 'import proton'
 for program in chromium curl haproxy jq openssl shellcheck; do
 	need $program command -v $program
 done
@@ -27,7 +28,7 @@ python_lint() {
 	awk '/^```/ { code = /python/; next } code' docs/guides/tutorial.md >"$dir/shop.py"
 	awk '/^```/ { code = /python/; next } code' docs/guides/ordering.md >"$dir/ordering.py"
 	set -- examples/workers/*.py scripts/doors/testdata/*.py scripts/container/*.py scripts/peers/*.py "$dir/shop.py" "$dir/ordering.py"
-	# boto3, Celery, oslo.messaging and pika have no types.
+	# boto3, Celery, oslo.messaging, pika and Proton have no types.
 	$python -m flake8 --max-line-length 120 "$@" &&
 		$python -m mypy --strict --ignore-missing-imports --allow-untyped-decorators --cache-dir "$dir/mypy" "$@"
 }

@@ -25,7 +25,7 @@ const (
 // statusRequest is the body of requestStatus.
 type statusRequest struct {
 	Group uint32 `body:"required"`
-	Stale bool   // any node answers, without members if it has no replica; an older build ignores this
+	Stale bool   // any node answers, without members if it has no replica
 }
 
 // admin implements broker.Admin.

@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -29,6 +28,7 @@ func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budg
 	port := amqp.Open(l, amqp.Options{
 		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
 		MessageMax: c.MessageBytes(), BodyMax: int(c.LargestBody()), Budget: b, TLS: sec.tls, Refusals: sec.refusals,
+		QueueType: defaultQueueType(c), NoAnonymous: !c.OffersAnonymous(),
 	})
 	metrics.MustRegister(port.Metrics()...)
 	return port, nil
@@ -67,8 +67,8 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 	}
 }
 
-func (n amqpNode) Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
-	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient{Name: name, Vhost: vhost, Channels: channels, Limits: limits})
+func (n amqpNode) Dial(p access.Principal, remote string, c amqp.Client) (net.Conn, error) {
+	return n.pipe(p, broker.ProtocolAMQP, remote, broker.AMQPClient(c))
 }
 
 func (n amqpNode) LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error) {
@@ -83,6 +83,14 @@ func (n amqpNode) CountUnsent(messages int) {
 	if b, err := n.broker(); err == nil {
 		b.CountUnsent(messages)
 	}
+}
+
+func (n amqpNode) MachineVersion() int {
+	b, err := n.broker()
+	if err != nil {
+		return 0
+	}
+	return b.LowestVersion()
 }
 
 func (n amqpNode) FreeConnections() int {

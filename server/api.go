@@ -29,13 +29,13 @@ import (
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
 func doors(a httpAccess, node management.Node, web *console.Console, b *budget.Budget, version string, log *slog.Logger) []door.Handler {
-	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Logger: log}
+	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, QueueType: defaultQueueType(a.conf), Logger: log}
 	rabbit.Node, rabbit.Listeners = node, slices.Concat([]string{a.conf.Listen, a.conf.HTTP, a.conf.API, a.conf.AMQP}, a.conf.Dev.API, a.conf.Dev.AMQP)
 	all := []door.Handler{httpapi.Handler{}}
 	if web != nil && apiHasConsole(a.conf) {
 		all, rabbit.Console = append(all, consoleDoor{web}), console.Path
 	}
-	return append(all, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks, Account: a.conf.AWSAccount}))
+	return append(all, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks, Account: a.conf.AWSAccount, Filters: &b.Filters}))
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -19,12 +20,13 @@ func TestNoLinkMakesTheConsoleSaySomething(t *testing.T) {
 	n := startConsoleNode(t, config.ConsoleWrite)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	require.NoError(t, n.conn.CreateTopic(t.Context(), "events", client.TopicSettings{}))
+	require.NoError(t, n.conn.Keep(t.Context(), "orders", client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}))
 	r, err := n.conn.Publish(t.Context(), "orders", client.Message{})
 	require.NoError(t, err)
 	id := r.ID.String()
 
 	paths := []string{"", "flow", "trace", "queues", "queues/*", "queues/orders/messages", "queues/*/messages", "messages/*", "messages/" + id, "messages/" + id + "/body",
-		"dead/*", "topics/*", "topics/events", "exchanges", "exchanges/*", "policies", "policies/show", "schedules", "design", "do/*"}
+		"dead/*", "topics/*", "topics/events", "exchanges", "exchanges/*", "policies", "policies/show", "schedules", "histories", "design", "do/*"}
 	for route := range routeRows {
 		if action, found := strings.CutPrefix(route, "POST /console/do/"); found {
 			paths = append(paths, "do/"+action)
@@ -33,8 +35,8 @@ func TestNoLinkMakesTheConsoleSaySomething(t *testing.T) {
 	const text = "Please phone us"
 	tagsAndInput := regexp.MustCompile(`(?s)<textarea.*?</textarea>|<[^>]*>`)
 	for _, path := range paths {
-		for name := range strings.FieldsSeq("done queue topic exchange id place error key target schedule after state older sort subject rate back vhost name") {
-			values := url.Values{"queue": {"orders"}, "topic": {"events"}, "id": {id}}
+		for name := range strings.FieldsSeq("done queue topic exchange id place error key target schedule after state older sort subject rate back vhost name source kind for to since counted newer") {
+			values := url.Values{"queue": {"orders"}, "topic": {"events"}, "source": {"orders"}, "id": {id}}
 			values.Set(name, text)
 			_, page := n.get("/console/" + strings.Replace(path, "*", url.PathEscape(text), 1) + "?" + values.Encode())
 			assert.NotContains(t, tagsAndInput.ReplaceAllString(page, ""), "phone", "%s with %s", path, name)

@@ -28,6 +28,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/smalldisk"
 	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
 	"github.com/ferrymq/ferrymq/server/config"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // smallCluster has nodes with default settings, each on a disk of its own.
@@ -194,7 +195,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 			}
 			s := newSmallCluster(t, x.logStore, x.disks...)
 			s.until("n1 leads", func() bool {
-				return len(x.disks) == 1 || s.conn.TransferLeader(t.Context(), "n1") == nil
+				return len(x.disks) == 1 || s.conn.TransferShardLeader(t.Context(), api.MainShard, "n1") == nil
 			})
 			stored := s.publishUntilAlarm()
 			require.Greater(t, stored, int64(500))
@@ -224,7 +225,7 @@ func TestFullFollowerReplacesItsBacklog(t *testing.T) {
 		return
 	}
 	s := newSmallCluster(t, store.LogStoreWAL, 1500, 1500, 400)
-	s.until("n1 leads", func() bool { return s.conn.TransferLeader(t.Context(), "n1") == nil })
+	s.until("n1 leads", func() bool { return s.conn.TransferShardLeader(t.Context(), api.MainShard, "n1") == nil })
 	publish := func(queue string, mebibytes int64) (confirmed int64) {
 		s.until("the messages are confirmed", func() bool {
 			n, _ := s.publish(queue, 64)
@@ -302,7 +303,7 @@ func TestStatusNamesANodeThatIsLowOnDiskAfterItHasHandedOver(t *testing.T) {
 			assert.True(t, c.Healthy(), c.Problems())
 		}, time.Minute, 50*time.Millisecond)
 	}
-	s.until("n1 leads", func() bool { return s.conn.TransferLeader(t.Context(), "n1") == nil })
+	s.until("n1 leads", func() bool { return s.conn.TransferShardLeader(t.Context(), api.MainShard, "n1") == nil })
 	free, low, err := DiskSpace(s.confs[0])()
 	require.NoError(t, err)
 	other := filepath.Join(filepath.Dir(s.confs[0].Data), "other")

@@ -264,18 +264,14 @@ func (s *shardScene) oldClient() {
 	require.Equal(s, api.CauseOtherShard, refused.Cause)
 	require.Contains(s, refused.Detail, "shard billing")
 
-	_, err := s.root.AssignUsers(s.Context(), "billing", "app")
-	require.NoError(s, err)
-	require.Contains(s, string(before.next(transport.OpError)), "now work in shard billing")
 	session := byte(1)
-	for node, n := range s.running {
-		s.eventually(func(t *assert.CollectT) { require.NotZero(t, n.node.cluster.Catalog().Layout().Home("app")) })
+	for node := range s.running {
 		c := s.dialOld(node)
 		session++
-		require.EqualValues(s, 1, c.attach(session))
-		require.Equal(s, api.CodeOK, c.purge("billing.q").Code)
-		require.Equal(s, api.CauseOtherShard, c.purge("plain").Cause)
-		browse := transport.Query{Kind: transport.QueryBrowse, Group: 1, Body: transport.BrowseQuery{Queue: "web.q"}.AppendTo(nil)}
+		require.Zero(s, c.attach(session))
+		require.Equal(s, api.CodeOK, c.purge("plain").Code)
+		require.Equal(s, api.CauseOtherShard, c.purge("billing.q").Cause)
+		browse := transport.Query{Kind: transport.QueryBrowse, Body: transport.BrowseQuery{Queue: "web.q"}.AppendTo(nil)}
 		require.Contains(s, string(c.ask(transport.OpQuery, browse.AppendTo(nil), transport.OpError)), "queue web.q is in shard web")
 		require.NoError(s, c.conn.Close())
 	}

@@ -129,7 +129,7 @@ func (a httpAccess) pipe(p access.Principal, door broker.Protocol, remote string
 		b.ServeAs(theirs, p, door, remote, amqp) // it ends when either side closes
 	}()
 	if door == broker.ProtocolAMQP || p.Identity.Issuer != "" { // a new JWT replaces its connection at once
-		return awaitedPipe{ours, ours.(transport.FrameTaker), served}, nil
+		return awaitedPipe{ours, served}, nil
 	}
 	return ours, nil
 }
@@ -140,13 +140,12 @@ const pipeCloseWait = time.Second
 // awaitedPipe is a pipe whose Close waits until the broker no longer counts the connection. So a client that
 // closes and connects again at once stays within its limit of connections.
 type awaitedPipe struct {
-	net.Conn
-	transport.FrameTaker
+	*transport.PipeEnd
 	served <-chan struct{}
 }
 
 func (p awaitedPipe) Close() error {
-	err := p.Conn.Close()
+	err := p.PipeEnd.Close()
 	select {
 	case <-p.served:
 	case <-time.After(pipeCloseWait):
@@ -230,14 +229,20 @@ func refuse(w http.ResponseWriter, err error) {
 	say(w, status, err.Error())
 }
 
-// visibleMetrics leaves out the metrics of the queues that a user may not look at. of must return
+// visibleMetrics leaves out the metrics of the queues and histories that a user may not look at. of must return
 // new families at each call.
 func visibleMetrics(of prometheus.Gatherer, rules *access.Rules, user string) prometheus.Gatherer {
 	if rules.May(user, access.Look, access.All) {
 		return of
 	}
 	hidden := func(l *dto.LabelPair) bool {
-		return l.GetName() == "queue" && (!rules.May(user, access.Look, l.GetValue()) || replies.Hidden(rules.User(user), l.GetValue()))
+		switch name := l.GetValue(); l.GetName() {
+		case "queue":
+			return !rules.May(user, access.Look, name) || replies.Hidden(rules.User(user), name)
+		case "source":
+			return !rules.MayOnHistory(user, access.Look, client.HistoryName(name))
+		}
+		return false
 	}
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := of.Gather()

@@ -189,3 +189,17 @@ func TestNodeWithoutUsersIgnoresForeignCredentials(t *testing.T) {
 	n.with("Authorization", "Basic YTpi").want(http.StatusOK, "/metrics")
 	require.NotContains(t, n.with("Cookie", "ferry-login=old").want(http.StatusOK, "/console/"), "Log in")
 }
+
+func TestMetricsLeaveOutTheHistoriesThatAUserMayNotLookAt(t *testing.T) {
+	t.Parallel()
+	n := startSecureConsole(t)
+	for _, name := range []string{"team", "team.mine", "other"} {
+		require.NoError(t, n.node.Conn.CreateQueue(t.Context(), name, client.QueueSettings{}))
+		require.NoError(t, n.node.Conn.Keep(t.Context(), name, client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}))
+	}
+	ann := n.with("Authorization", "Bearer "+n.addUser(&access.User{Name: "ann", Look: []string{"team.>", "other"}}))
+	require.Contains(t, ann.want(http.StatusOK, "/metrics/queues"), `source="team.mine"`)
+	for _, path := range []string{"/metrics", "/metrics/queues"} {
+		require.NotRegexp(t, `source="(team|other)"`, ann.want(http.StatusOK, path), path)
+	}
+}

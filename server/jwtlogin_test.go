@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	amqp10 "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
@@ -128,7 +129,7 @@ func TestAMQPHoldsAJWTToItsUserAndSubject(t *testing.T) {
 	token := n.token("a", time.Hour)
 	conn := n.DialAs("other", token, "")
 	var people []string
-	for c, err := range n.Conn.ConnectionsOf(t.Context(), "ops") {
+	for c, err := range n.Conn.Internal().ConnectionsOf(t.Context(), "ops") {
 		require.NoError(t, err)
 		people = append(people, c.Person)
 	}
@@ -226,8 +227,49 @@ func TestTheEndOfAJWTEndsOnlyWhatWasNotRenewed(t *testing.T) {
 	require.False(t, more)
 
 	// A JWT gives no lasting secret.
-	_, err = native.AWSKeys(ctx)
+	_, err = native.Internal().AWSKeys(ctx)
 	require.ErrorContains(t, err, "SQS has no single sign-on")
 	_, err = native.ChangeAccess(ctx, func(*access.Document) error { return nil })
 	require.ErrorIs(t, err, client.ErrDenied)
+}
+
+func TestAConnectionOfAMQP10OutlivesItsJWTOnlyWithANewOne(t *testing.T) {
+	t.Parallel()
+	n := startJWTNode(t)
+	ctx, cancel := context.WithTimeout(t.Context(), amqptest.Patience)
+	defer cancel()
+	login := func(token string) *amqp10.Session {
+		return n.Session10(amqp10.ConnOptions{SASLType: amqp10.SASLTypePlain("", token)})
+	}
+	refresh := func(s *amqp10.Session, token string) (status string, _ error) {
+		requests, err := s.NewSender(ctx, "/management", &amqp10.SenderOptions{Name: "pair"})
+		require.NoError(t, err)
+		responses, err := s.NewReceiver(ctx, "/management", &amqp10.ReceiverOptions{Name: "pair"})
+		require.NoError(t, err)
+		m := &amqp10.Message{Value: []byte(token), Properties: &amqp10.MessageProperties{To: new("/auth/tokens"), Subject: new("PUT")}}
+		require.NoError(t, requests.Send(ctx, m, &amqp10.SendOptions{Settled: true}))
+		if m, err = responses.Receive(ctx, nil); err != nil {
+			return "", err
+		}
+		return *m.Properties.Subject, nil
+	}
+	long := n.token("a", time.Hour)
+	_, err := refresh(login(long), n.token("b", time.Hour))
+	require.ErrorContains(t, err, "another user, issuer or subject")
+
+	short := n.token("a", 6*time.Second)
+	idle, err := n.TryDial10(amqp10.ConnOptions{SASLType: amqp10.SASLTypePlain("", short)})
+	require.NoError(t, err)
+	renewed := login(short)
+	status, err := refresh(renewed, long)
+	require.NoError(t, err)
+	require.Equal(t, "204", status)
+	select {
+	case <-idle.Done():
+	case <-ctx.Done():
+	}
+	require.ErrorContains(t, idle.Err(), "the JWT has expired")
+	sender, err := renewed.NewSender(ctx, "/queues/q", nil)
+	require.NoError(t, err)
+	require.NoError(t, sender.Send(ctx, amqp10.NewMessage(nil), nil))
 }

@@ -65,7 +65,8 @@ func readKeys(c *config.Config) (k keys, err error) {
 	return k, nil
 }
 
-// readSecret ignores white space around the key, which editors add.
+// readSecret ignores white space around the key, which editors add. A byte-order mark is a part of the key:
+// without it, the node could not link to those of earlier releases that have the same file.
 func readSecret(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -35,7 +35,7 @@ func TestHeap(t *testing.T) {
 	require.GreaterOrEqual(t, live, int64(size))
 	require.EqualValues(t, live+live/4, debug.SetMemoryLimit(-1), "room to collect in")
 	h.most = live + 1<<20
-	require.EqualValues(t, live, h.look(begin.Add(time.Second), 0))
+	require.InDelta(t, live, h.look(begin.Add(time.Second), 0), 1<<19) // the test allocates a little too
 	require.EqualValues(t, h.most, debug.SetMemoryLimit(-1), "no more room than there is")
 	runtime.KeepAlive(kept)
 
@@ -133,5 +133,14 @@ func TestManyQueuesLowerOnlyALimitNearThatOfTheContainer(t *testing.T) {
 		h := &heap{limit: c.limit * mib}
 		h.fit(c.available * mib)
 		require.Equal(t, c.want, h.limitBeside(c.queues*mib)/mib, "%+v", c)
+	}
+}
+
+func TestOnlyASmallHeapWaitsForMoreGarbage(t *testing.T) {
+	for live := int64(1 << 20); live < 1<<30; live += live / 3 {
+		percent := int64(collectPercentFor(live, garbageMin))
+		garbage := max(live, heapMin) * percent / 100
+		require.GreaterOrEqual(t, garbage, int64(garbageMin/2))
+		require.True(t, percent == collectPercent || garbage <= garbageMin, "%d %% of %d bytes", percent, live)
 	}
 }

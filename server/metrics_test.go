@@ -45,13 +45,14 @@ func TestNodeHasEveryMetricOfTheManual(t *testing.T) {
 	}, time.Minute, 20*time.Millisecond)
 }
 
-// forwardAndDropAMessage creates queues that have the metrics of limits, breakers, dead letters, drops and delays.
+// forwardAndDropAMessage creates queues that have the metrics of limits, breakers, dead letters, drops, delays and histories.
 func forwardAndDropAMessage(t *testing.T, c *config.Config) {
 	conn, err := client.Dial(t.Context(), "ferry://"+c.Listen)
 	require.NoError(t, err)
 	defer conn.Close()
 	settings := client.QueueSettings{MaxMessages: 1, Overflow: client.OverflowDropOldest, Breaker: true}
 	require.NoError(t, conn.CreateQueue(t.Context(), "failed", client.QueueSettings{}))
+	require.NoError(t, conn.Keep(t.Context(), "failed", client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}))
 	for queue, options := range map[string]client.QueueOptions{"forwards": {DeadLetterTarget: "failed"}, "drops": {DropDeadLetters: true}} {
 		_, err := conn.CreateQueueWithOptions(t.Context(), queue, settings, options)
 		require.NoError(t, err)

@@ -44,6 +44,7 @@ type Survivor struct {
 	LastTime  time.Time
 	Queues    int
 	Messages  uint64
+	Kept      uint64        // the messages in histories, which Messages leaves out
 	Rules     *access.Rules // of the new cluster
 	Rebuild   string        // why the next start would have wiped the data, or ""
 
@@ -53,6 +54,8 @@ type Survivor struct {
 	Borrowed int                // damaged bodies that come from the other directories
 	Lost     []fsm.LostMessages // their bodies are damaged in all directories, and the new cluster does not have them
 	Guessed  bool               // the log changes lost messages, so later entries may have other results
+
+	SessionLosses string // lines that name the queues which end or lose messages with the old sessions
 
 	conf     *config.Config
 	id       cluster.Identity
@@ -250,11 +253,16 @@ func (s *Survivor) describe() {
 	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
 	s.Borrowed, s.Lost, s.Guessed, s.Others = s.replica.Borrowed, s.replica.Lost, s.replica.Guessed, s.replica.Addresses()
+	s.SessionLosses = s.replica.State.SessionLosses()
 	delete(s.Others, s.Node)
 	queues, _ := s.replica.State.Queues("", "", api.MaxQueues)
 	s.Queues = len(queues)
 	for _, q := range queues {
 		s.Messages += q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked
+	}
+	histories, _ := s.replica.State.Histories("", "", api.MaxHistories)
+	for _, h := range histories {
+		s.Kept += h.History.Messages
 	}
 }
 

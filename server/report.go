@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	requestReport = "warnings"             // answered with a report; older builds know it by this name
+	requestReport = "warnings"             // answered with a report
 	reportTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
 )
 
 // report is what a node says about itself and the disks of its followers, for the status of the cluster.
 type report struct {
 	Warnings []api.NodeWarning `body:"required"`
-	Usage    api.NodeUsage     // zero from an older build
+	Usage    api.NodeUsage
 }
 
 // onReport answers requestReport.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/server"
@@ -30,6 +31,7 @@ type routeRow struct {
 	status  int    // if it is allowed; 0: 200, or 303 for a POST
 	filters bool   // with rights on other names, it shows nothing
 	changes bool   // routeScene.state differs afterwards
+	kept    bool   // it needs routeScene.keep
 }
 
 var routeRows = map[string]routeRow{
@@ -64,6 +66,7 @@ var routeRows = map[string]routeRow{
 	"GET /console/cluster":                 {},
 	"GET /console/design":                  {},
 	"GET /console/schedules":               {},
+	"GET /console/histories":               {kept: true},
 	"GET /console/do/{action}":             {needs: "manage", path: "/console/do/settings", values: "queue={queue}"},
 	"GET /console/messages/{id}/body":      {needs: "look consume", values: "queue={queue}"},
 	"GET /console/queues/{queue}":          {needs: "any"},
@@ -98,6 +101,10 @@ var routeRows = map[string]routeRow{
 	"POST /console/do/exchange-delete":  {needs: "manage", changes: true, values: "exchange={exchange}&typed={exchange}"},
 	"POST /console/do/bind":             {needs: "manage consume publish", changes: true, values: "exchange={exchange}&destination={queue}&key=new"},
 	"POST /console/do/unbind":           {needs: "manage", changes: true, values: "exchange={exchange}&destination={queue}"},
+	"POST /console/do/keep":             {needs: "manage consume", changes: true, values: "source={queue}&for=1d&max-bytes=1MiB&max-memory=1MiB"},
+	"POST /console/do/keep-stop":        {needs: "manage", changes: true, kept: true, values: "source={stopped}&typed={stopped}"},
+	"POST /console/do/replay":           {needs: "consume publish", changes: true, kept: true, values: "source={stopped}&to={queue}&id={kept}"},
+	"POST /console/do/replay-cancel":    {needs: "manage", changes: true, kept: true, values: "queue={stopped}&replay={replay}"},
 	"POST /console/do/schedule-add":     {needs: "manage publish", changes: true, values: "target={queue}&schedule=new&every=7d"},
 	"POST /console/do/schedule-change":  {needs: "manage publish", changes: true, values: "target={queue}&schedule=running&every=8d"},
 	"POST /console/do/schedule-run":     {needs: "manage publish", changes: true, values: "target={queue}&schedule=running"},
@@ -163,9 +170,24 @@ func (s *routeScene) prepare() {
 	_, err = s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour, GroupKey: "g"})
 	require.NoError(s, err)
 	delayed, dead := s.message(queue), s.message(queue+".dlq")
-	s.words = strings.NewReplacer("{$}", "", "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{exchange}", s.prefix+"exchange", "{token}", s.token,
+	var kept, replay string
+	if s.kept {
+		kept, replay = s.keep(stopped)
+	}
+	s.words = strings.NewReplacer("{$}", "", "{kept}", kept, "{replay}", replay, "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{exchange}", s.prefix+"exchange", "{token}", s.token,
 		"{id}", delayed.ID.String(), "{dead}", dead.ID.String(), "{connection}", s.adminConnection(),
 		"{place}", fmt.Sprint(delayed.Place), "{dead place}", fmt.Sprint(dead.Place))
+}
+
+// keep gives a queue a history with the message {kept}, and the replay {replay}, which waits because the queue is full.
+func (s *routeScene) keep(queue string) (kept, replay string) {
+	ctx := s.Context()
+	require.NoError(s, s.conn.Keep(ctx, queue, client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}))
+	require.NoError(s, s.conn.ChangeQueue(ctx, queue, client.QueueChange{Settings: client.QueueSettings{MaxMessages: 1}}))
+	s.publish(queue, "kept")
+	r, err := s.conn.StartReplay(ctx, queue, client.ReplayOptions{})
+	require.NoError(s, err)
+	return s.message(queue).ID.String(), fmt.Sprint(r.ID)
 }
 
 func (s *routeScene) message(queue string) (only client.MessageRef) {
@@ -179,7 +201,7 @@ func (s *routeScene) message(queue string) (only client.MessageRef) {
 func (s *routeScene) adminConnection() (id string) {
 	for c, err := range s.conn.Connections(s.Context()) {
 		require.NoError(s, err)
-		if c.User == access.AdminUser {
+		if c.User == access.AdminUser && c.Name != broker.ReplayClient { // those come and go
 			id = c.ID
 		}
 	}
@@ -191,6 +213,9 @@ func (s *routeScene) state() (lines []string) {
 	for q, err := range s.conn.Queues(s.Context(), s.prefix) {
 		require.NoError(s, err)
 		lines = append(lines, fmt.Sprint(q.Name, q.Paused, q.Breaker.State, q.Settings, q.Rules))
+		if q.Replay != nil {
+			lines = append(lines, q.Replay.State.String())
+		}
 		for m, err := range s.conn.Browse(s.Context(), q.Name, client.Filter{}) {
 			require.NoError(s, err)
 			lines = append(lines, fmt.Sprint(m.ID, m.Place, m.State))
@@ -201,6 +226,10 @@ func (s *routeScene) state() (lines []string) {
 			require.NoError(s, err)
 			lines = append(lines, fmt.Sprint(x.Name, x.Every, x.Paused))
 		}
+	}
+	for h, err := range s.conn.Histories(s.Context(), s.prefix) {
+		require.NoError(s, err)
+		lines = append(lines, h.Name)
 	}
 	for topic, err := range s.conn.Topics(s.Context(), s.prefix) {
 		require.NoError(s, err)

@@ -21,6 +21,7 @@ import (
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const shopExport = "../scripts/container/definitions.json"
@@ -117,9 +118,10 @@ func TestNodesWithDefinitionsLetInNoClientBeforeTheirUsersExist(t *testing.T) {
 func TestSecuredNodesCreateTheSameShardsTogether(t *testing.T) {
 	t.Parallel()
 	flags := []string{"--definitions", definitionsFile(t, "shards: [{name: web}]\ntopics: [{name: events}]\n"+
-		"queues: [{name: web.views}, {name: ticks, durability: memory}]\nsubscriptions: [{name: audit, topic: events}]")}
+		"queues: [{name: web.views}, {name: ticks, durability: memory}]\nsubscriptions: [{name: audit, topic: events}]\n"+
+		"histories: [{source: events, for: 1h, max-bytes: 1MiB, max-memory: 1MiB}, {source: web.views, for: 1h, shared: true}]")}
 	conn := doortest.StartCluster(t, true, flags, flags, flags)[2].Conn
-	for _, name := range []string{"web.views", "ticks", "audit"} {
+	for _, name := range []string{"web.views", "ticks", "audit", "events.history", "web.views.history"} {
 		_, err := conn.Queue(t.Context(), name)
 		require.NoError(t, err)
 	}
@@ -131,8 +133,7 @@ func TestRestartOnlyCreatesWhatIsMissing(t *testing.T) {
 	flags := []string{"--data", t.TempDir(), "--definitions", definitionsFile(t, "queues: [{name: gone}, {name: changed, ttl: 1h}]")}
 	n := doortest.Start(t, flags...)
 	require.NoError(t, n.Conn.DeleteQueue(ctx, "gone"))
-	//lint:ignore SA1019 programs use it
-	require.NoError(t, n.Conn.UpdateQueue(ctx, "changed", client.QueueSettings{TTL: time.Minute}))
+	require.NoError(t, n.Conn.ChangeQueue(ctx, "changed", client.QueueChange{Named: api.AllSettings, Settings: client.QueueSettings{TTL: time.Minute}}))
 	require.NoError(t, n.Conn.Close())
 	n.Stop()
 

@@ -88,6 +88,7 @@ func (s *setup) applyQueues(ctx context.Context, conn *client.Conn, names []stri
 	slices.Sort(names)
 	d := *s.file
 	d.Shards, d.Topics, d.Exchanges, d.Bindings, d.Schedules, d.Vhosts, d.Policies = nil, nil, nil, nil, nil, nil, nil
+	d.Histories = nil
 	d.Queues = slices.DeleteFunc(slices.Clone(d.Queues), func(q definitions.Queue) bool {
 		_, named := slices.BinarySearch(names, q.Name)
 		return !named

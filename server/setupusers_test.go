@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/server/config"
@@ -74,14 +75,14 @@ func TestClusterIsNeverOpenIfOneFounderHasAPassword(t *testing.T) {
 
 func TestNodeThatEndsBeforeItsFirstUsersStaysClosedAndAddsThemLater(t *testing.T) {
 	t.Parallel()
-	c := setupConfig(t, "")
-	c.Founding, c.MachineVersion = defaultUser("app", "s3cret"), 3 // it has no passwords
-	n := beginSetup(t, c)
-	require.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(n.Ready(false)), "first users") }, time.Minute, 5*time.Millisecond)
-	n.end()
+	c := setupConfig(t, definitionsFile(t, "subscriptions: [{name: s, topic: missing}]")) // only the running cluster refuses it
+	c.Founding = defaultUser("app", "s3cret")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	require.ErrorContains(t, server.Run(ctx, new(*c), slog.New(slog.DiscardHandler), "test"), "neither in the file nor in the cluster")
 
-	c.Founding, c.MachineVersion = config.Founding{}, 0
-	n = beginSetup(t, c).awaitReady()
+	c.Founding, c.Definitions = config.Founding{}, ""
+	n := beginSetup(t, c).awaitReady()
 	require.Error(t, logInToShop(c, "guest:guest"))
 	n.end()
 
@@ -222,4 +223,51 @@ func TestDefaultUserHasOnlyItsTagsAndPermissions(t *testing.T) {
 			require.Equal(t, first == nil, users.Extras.Password("app").Scope == access.ScopeAll)
 		})
 	}
+}
+
+func TestGuardOfRabbitMQStopsOnlyAFirstStartThatWouldLetInGuest(t *testing.T) {
+	t.Parallel()
+	named := defaultUser("guest", "guest")
+	named.Named = true
+	for name, c := range map[string]struct {
+		founding           config.Founding
+		file               string
+		accepted, existing bool
+		stops              bool
+	}{
+		"no users":           {stops: true},
+		"guest:guest":        {founding: defaultUser("guest", "guest"), stops: true},
+		"FERRY_USER=guest":   {founding: named},
+		"a default user":     {founding: defaultUser("app", "s3cret")},
+		"users of a file":    {founding: defaultUser("guest", "guest"), file: shopExport},
+		"FERRY_WITHOUT_AUTH": {accepted: true},
+		"an existing volume": {existing: true},
+	} {
+		conf := setupConfig(t, c.file)
+		if c.existing {
+			beginSetup(t, conf).awaitReady().end()
+		}
+		lock, err := store.Lock(conf.Data) // so a node that passes the check stops before it listens
+		require.NoError(t, err)
+		conf.AMQP, conf.WithoutAuth, conf.Founding = ":5672", c.accepted, c.founding
+		conf.Founding.Guard = errors.New("auth_backends.1")
+		if _, err = server.Supervise(conf, slog.New(slog.DiscardHandler), "test"); c.stops {
+			require.ErrorIs(t, err, server.ErrFounding, name)
+			require.Regexp(t, "auth_backends.1.*FERRY_PASSWORD.*FERRY_WITHOUT_AUTH=true", err.Error(), name)
+		} else {
+			require.ErrorIs(t, err, server.ErrLocked, name)
+		}
+		require.NoError(t, lock.Close())
+	}
+}
+
+func TestGuardWithItsOwnRemedyAsksForNoPassword(t *testing.T) {
+	t.Parallel()
+	c := setupConfig(t, "")
+	lock, err := store.Lock(c.Data) // so a node that passes the check stops before it listens
+	require.NoError(t, err)
+	defer lock.Close()
+	c.AMQP, c.Founding = ":5672", config.Founding{Guard: errors.New("bind-hostname"), GuardRemedy: "change it"}
+	_, err = server.Supervise(c, slog.New(slog.DiscardHandler), "test")
+	require.ErrorContains(t, err, "log in: change it, or set FERRY_WITHOUT_AUTH=true")
 }

@@ -7,9 +7,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 
 	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 	"github.com/ferrymq/ferrymq/server/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -23,14 +25,14 @@ func readSQSKey(c *config.Config) (broker.SQSKey, error) {
 		return broker.SQSKey{}, nil
 	}
 	text, err := certs.ReadFile(path)
-	secret := bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\uFEFF")))
+	// A key may have any bytes, so its CRs must stay. Reading from memory cannot fail.
+	text, _ = io.ReadAll(textfile.NewReader(bytes.NewReader(text)))
+	secret := bytes.TrimSpace(text)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.SQSKeyFile == "":
 		return broker.SQSKey{}, nil
 	case err != nil:
 		return broker.SQSKey{}, err
-	case bytes.HasPrefix(text, []byte{0xFF, 0xFE}), bytes.HasPrefix(text, []byte{0xFE, 0xFF}):
-		return broker.SQSKey{}, fmt.Errorf("%s is UTF-16: save it as UTF-8", path)
 	case len(secret) < keyBytesMin:
 		return broker.SQSKey{}, fmt.Errorf("%s holds %d bytes, at least %d are needed", path, len(secret), keyBytesMin)
 	}

@@ -20,14 +20,18 @@ func TestSQSKeyIsReadAsEditorsSaveIt(t *testing.T) {
 	key, c := strings.Repeat("k", keyBytesMin), &config.Config{SQSKeyFile: filepath.Join(t.TempDir(), "key")}
 	_, err := readSQSKey(c)
 	require.ErrorIs(t, err, os.ErrNotExist)
-	for _, text := range []string{key, key + "\n", "\uFEFF" + key + "\r\n\r\n", "  " + key + "\t"} {
+	for _, text := range []string{key, key + "\n", "\uFEFF" + key + "\r\n\r\n", "  " + key + "\t", "\xff\xfe" + strings.Repeat("k\x00", keyBytesMin)} {
 		require.NoError(t, os.WriteFile(c.SQSKeyFile, []byte(text), 0o600))
 		got, err := readSQSKey(c)
 		require.NoError(t, err)
 		require.Equal(t, key, got.Secret.Reveal())
 	}
+	require.NoError(t, os.WriteFile(c.SQSKeyFile, []byte("\xfc\r"+key), 0o600))
+	got, err := readSQSKey(c)
+	require.NoError(t, err)
+	require.Equal(t, "\xfc\r"+key, got.Secret.Reveal())
 	for want, text := range map[string]string{
-		"0 bytes": "\n", "31 bytes": key[1:] + "\n", "UTF-16": "\xff\xfe" + strings.Repeat("k\x00", keyBytesMin), "larger than": strings.Repeat(key, 1<<16),
+		"0 bytes": "\n", "31 bytes": key[1:] + "\n", "larger than": strings.Repeat(key, 1<<16),
 	} {
 		require.NoError(t, os.WriteFile(c.SQSKeyFile, []byte(text), 0o600))
 		_, err := readSQSKey(c)

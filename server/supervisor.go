@@ -97,7 +97,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	if !c.InTest {
 		s.reserve = store.OpenReserve(c.Data)
 	}
-	if err := s.reserve.Retry(func() error { return finishRecovery(c) }); err != nil {
+	if err := s.reserve.Retry(func() error { return errors.Join(finishRecovery(c), setup.keepQueueType()) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("data directory: %w", err), s.leaveDir())
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
@@ -177,6 +177,7 @@ func (s *Supervisor) run(n *node) {
 	background.Go(func() { s.security.issuers.Run(ctx) })
 	background.Go(func() { s.watchLimits(ctx) })
 	background.Go(func() { s.watchPolicies(ctx) })
+	background.Go(func() { s.runReplays(ctx) })
 	err := s.supervise(n)
 	cancel()
 	background.Wait()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/internal/admin/health"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -69,6 +70,9 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	if problem, remedy := n.nearLimits.warning(); problem != "" {
 		add(health.WarningNearLimit, problem, remedy)
 	}
+	if problem, remedy := historyWarning(n.broker.HistoryLimits(), time.Now()); problem != "" {
+		add(health.WarningHistory, problem, remedy)
+	}
 	if slices.ContainsFunc(n.cluster.Groups(), n.hasSlowDisk) { // the status of a group has only its leader's warnings
 		add(health.WarningSlowDisk, "this node's disk is slow, which delays every confirm that needs this node",
 			"look for other programs that use the disk, or move the data directory to a faster one")
@@ -98,6 +102,15 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	}
 	if problem := n.skippedPolicies.Load(); problem != nil {
 		add(health.WarningPolicy, *problem, policyRemedy)
+	}
+	if problem := n.filters.problem(n.cluster.Groups(), snstopic.InvalidFilters, invalidFilters); problem != "" {
+		add(snstopic.WarningFilters, problem, filtersRemedy)
+	}
+	if problem := n.bypasses.problem(n.cluster.Groups(), snstopic.Bypassed, topicBypasses); problem != "" {
+		add(snstopic.WarningBypass, problem, bypassesRemedy)
+	}
+	if problem := n.missingQueues.problem(n.cluster.Groups(), snstopic.NoQueue, missingQueues); problem != "" {
+		add(snstopic.WarningNoQueue, problem, missingQueuesRemedy)
 	}
 	return all
 }
@@ -132,12 +145,14 @@ func manyReplicas(count int) string {
 func withoutRepeats(all []api.NodeWarning) []api.NodeWarning {
 	said := map[string]bool{}
 	return slices.DeleteFunc(all, func(w api.NodeWarning) bool {
-		key := w.Kind
+		key, ofSNS := w.Kind, w.Kind == snstopic.WarningFilters || w.Kind == snstopic.WarningBypass || w.Kind == snstopic.WarningNoQueue
 		if w.Kind == warningLowOnDisk {
 			key += " " + w.Node
+		} else if ofSNS { // nodes with other shards have other topics
+			key += " " + w.Problem
 		}
 		again := said[key]
-		said[key] = w.Kind == warningToken || w.Kind == warningRecovered || w.Kind == warningLowOnDisk
+		said[key] = w.Kind == warningToken || w.Kind == warningRecovered || w.Kind == warningLowOnDisk || ofSNS
 		return again
 	})
 }
@@ -148,10 +163,12 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while this node ne
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
 	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningRefused: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningIssuer: 0, warningMany: 0, warningRecovered: 0, warningOtherFiles: 0}
 	values[health.WarningNearLimit], values[health.WarningOutdated], values[health.WarningPolicy] = 0, 0, 0
+	values[snstopic.WarningFilters], values[snstopic.WarningBypass], values[health.WarningHistory] = 0, 0, 0
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}
-	delete(values, health.WarningSlowDisk) // the broker has its metric
+	delete(values, snstopic.WarningNoQueue) // it must fire no alert: programs with a queue for each instance leave many
+	delete(values, health.WarningSlowDisk)  // the broker has its metric
 	for kind, value := range values {
 		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
 	}

@@ -65,7 +65,8 @@ type RestoreReply struct {
 	Again bool
 
 	// Warning comes with Done. Its lines name the subscriptions, dead-letter targets, bindings, alternate exchanges
-	// and schedules that are stopped, because their owners lack a right in this cluster.
+	// and schedules that are stopped, because their owners lack a right in this cluster, or that go on with another
+	// owner. They also name the queues that end or lose messages with the sessions of the old cluster.
 	Warning string
 }
 

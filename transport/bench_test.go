@@ -31,10 +31,11 @@ func benchBody(b *testing.B, op Op, body body, empty func() body) {
 	b.Run("encode", func(b *testing.B) {
 		b.SetBytes(int64(len(frame)))
 		b.ReportAllocs()
-		buf := make([]byte, 0, 2*len(frame))
 		for b.Loop() {
-			out, start := BeginFrame(buf)
-			EndFrame(body.AppendTo(out), start, op, 0, 7)
+			out := body.AppendTo(BeginFrame(len(frame)))
+			putHeader(out, op, 0, 7)
+			putChecksum(out)
+			FreeFrameBuffer(out)
 		}
 	})
 	b.Run("decode", func(b *testing.B) {

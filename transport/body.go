@@ -1,6 +1,9 @@
 package transport
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
 
 // The bodies of frames. Each body is a msgpack array of its fields in the order of
 // their declaration. A decoder ignores additional elements, so fields can be added at
@@ -142,12 +145,36 @@ type Consume struct {
 	OpHeader
 	Consumer       uint32
 	Queue          string
-	CreditMessages uint32 // 0 means 32
+	CreditMessages uint32 // 0 means 32, and api.NoCredit none
 	CreditBytes    uint32 // 0 means 8 MiB
 	Concurrency    uint32 // number of concurrent handlers, 0 means 1; determines which leases count as started
 	NoAck          bool   // at-most-once
 	LeaseMs        uint32 `body:"required"` // 0: the setting of the queue
-	Sole           bool   // no other consumer may run beside it; from machine version 3 on
+	Sole           bool   // no other consumer may run beside it
+	Priority       int64  // consumers with a higher one are served first; ignored below machine version 11
+	Grows          bool   // its client raises the credit when it is used up; ignored below machine version 11
+}
+
+// AppendTo appends the encoded body. Without the last two fields, it has the bytes of earlier releases.
+func (c Consume) AppendTo(b []byte) []byte {
+	fields := 9
+	if c.Priority != 0 || c.Grows {
+		fields += 2
+	}
+	b = wire.AppendArrayLen(b, fields)
+	b = c.OpHeader.AppendTo(b)
+	b = wire.AppendUint(b, uint64(c.Consumer))
+	b = wire.AppendString(b, c.Queue)
+	b = wire.AppendUint(b, uint64(c.CreditMessages))
+	b = wire.AppendUint(b, uint64(c.CreditBytes))
+	b = wire.AppendUint(b, uint64(c.Concurrency))
+	b = wire.AppendBool(b, c.NoAck)
+	b = wire.AppendUint(b, uint64(c.LeaseMs))
+	b = wire.AppendBool(b, c.Sole)
+	if c.Priority != 0 || c.Grows {
+		b = wire.AppendBool(wire.AppendInt(b, c.Priority), c.Grows)
+	}
+	return b
 }
 
 // Cancel detaches a consumer.
@@ -170,7 +197,7 @@ type QueueCreate struct {
 	Settings   api.QueueSettings `body:"required"`
 	IfMissing  bool              // if the queue exists: CodeDuplicate, with CauseSettings if its settings differ
 	Durability api.Durability    // must be that of the shard
-	Options    *api.QueueOptions // nil: none; from machine version 3 on
+	Options    *api.QueueOptions // nil: none
 }
 
 type QueueUpdate struct {
@@ -198,9 +225,9 @@ type QueueDelete struct {
 type QueuePurge struct {
 	OpHeader
 	Queue string `body:"required"`
-	Taken bool   // also taken messages, from machine version 3 on; CodeOK with CauseEntry: some are left
+	Taken bool   // also taken messages; CodeOK with CauseEntry: some are left
 
-	DedupIDs bool // also the deduplication window, from machine version 4 on
+	DedupIDs bool // also the deduplication window
 }
 
 type QueuePause struct {
@@ -253,6 +280,10 @@ type Delivery struct {
 
 	Request bool // the message expects a Reply
 	Moved   bool // from another queue, for example as a dead letter
+
+	// Sharers is never sent. In Events that stay in the process, it says how many deliveries of an entry at this node have
+	// the record, if that is large and they are several.
+	Sharers uint16
 }
 
 // Closed informs a client that the server has detached a consumer.

@@ -20,6 +20,7 @@ import (
 type Conn struct {
 	nc   net.Conn
 	opts ConnOptions
+	pipe *PipeEnd // nil for a socket
 
 	in     *bufio.Reader
 	src    source
@@ -47,12 +48,15 @@ func NewConn(nc net.Conn, opts ConnOptions) *Conn {
 	c := &Conn{
 		nc:   nc,
 		opts: opts,
+		pipe: PipeEndOf(nc),
 		src:  source{nc: nc, meter: opts.Meter},
 		out:  newOutbox(opts.OutboxMax, opts.Meter),
 		gone: make(chan struct{}),
 		done: make(chan struct{}),
 	}
-	c.out.taker, _ = nc.(FrameTaker)
+	if c.out.pipe = c.pipe; c.pipe != nil {
+		c.pipe.in.unchecked.Store(true)
+	}
 	now := time.Now()
 	c.src.last.Store(now.UnixNano())
 	c.lastWrite.Store(now.UnixNano())
@@ -75,9 +79,12 @@ func (c *Conn) Send(ctx context.Context, f Frame) error {
 	return c.put(ctx, func() error { return c.out.push(f) })
 }
 
-// SendBuilt queues one or more frames that were built with BeginFrame and EndFrame. The
-// connection owns b from now on.
-func (c *Conn) SendBuilt(ctx context.Context, b []byte) error {
+// SendBuilt queues a frame whose payload was appended to the result of BeginFrame. The connection owns b from now on.
+func (c *Conn) SendBuilt(ctx context.Context, op Op, stream uint32, b []byte) error {
+	putHeader(b, op, 0, stream)
+	if c.pipe == nil || !c.pipe.out.unchecked.Load() {
+		putChecksum(b)
+	}
 	return c.put(ctx, func() error { return c.out.pushBuilt(b) })
 }
 
@@ -257,7 +264,7 @@ func (o ConnOptions) Validate() error {
 // *FrameError with the offset in the stream after the preface; no more frames can be
 // read then.
 func (c *Conn) ReadFrame(buf []byte) (Frame, error) {
-	f, err := readFrame(c.in, c.header[:], buf, c.limit.Load(), int(min(max(readStep, c.offset), readStepMax)))
+	f, err := readFrame(c.in, c.header[:], buf, c.limit.Load(), int(min(max(readStep, c.offset), readStepMax)), c.pipe == nil)
 	if err == nil {
 		c.offset += int64(f.Size())
 		return f, nil
@@ -334,15 +341,18 @@ func (s *source) Read(b []byte) (int, error) {
 		s.meter.Reading()
 	}
 	if n > 0 {
-		now := time.Now()
-		s.last.Store(now.UnixNano())
-		// Setting a deadline is expensive, so extend it only after a quarter of the
-		// timeout.
-		if d := s.timeout.Load(); d > 0 && now.UnixNano()-s.armed.Load() > d/4 {
-			s.rearm(now)
-		}
+		s.arrived()
 	}
 	return n, err
+}
+
+func (s *source) arrived() {
+	now := time.Now()
+	s.last.Store(now.UnixNano())
+	// Setting a deadline is expensive, so extend it only after a quarter of the timeout.
+	if d := s.timeout.Load(); d > 0 && now.UnixNano()-s.armed.Load() > d/4 {
+		s.rearm(now)
+	}
 }
 
 // rearm sets the read deadline. SetReadDeadline fails only if the connection is closed,

@@ -71,7 +71,7 @@ func testManyFrames(t *testing.T, near, far net.Conn) {
 		for i := range count {
 			f := Frame{Op: OpPublish, Stream: uint32(i), Payload: payload(i)}
 			if i%3 == 0 {
-				err = errors.Join(err, a.SendBuilt(t.Context(), AppendFrame(nil, f)))
+				err = errors.Join(err, a.SendBuilt(t.Context(), f.Op, f.Stream, append(BeginFrame(0), f.Payload...)))
 			} else {
 				err = errors.Join(err, a.Send(t.Context(), f))
 			}

@@ -60,6 +60,7 @@ type ConnectionInfo struct {
 	Service                api.Service
 	Person                 string // "" without single sign-on
 	Vhost                  string // of an AMQP client
+	Container              string // of a client of AMQP 1.0
 }
 
 // NodeFault is a node whose connections are missing in a list.

@@ -165,7 +165,7 @@ type outbox struct {
 	max   int
 	meter Meter
 	wake  chan struct{} // wakes the writer
-	taker FrameTaker    // may be nil
+	pipe  *PipeEnd      // nil for a socket
 
 	mu     sync.Mutex // guards the fields below; not held while waiting
 	queue  []segment
@@ -180,7 +180,7 @@ func newOutbox(limit int, meter Meter) outbox {
 
 // push queues a copy of a frame.
 func (o *outbox) push(f Frame) error {
-	if f.Size() > smallMax || o.taker != nil {
+	if f.Size() > smallMax || o.pipe != nil {
 		if err := o.tryRoom(); err != nil { // check before copying the frame
 			return err
 		}
@@ -204,7 +204,7 @@ func (o *outbox) pushBuilt(b []byte) error {
 	if err := o.refusal(); err != nil {
 		return err
 	}
-	if o.taker != nil && o.queued == 0 && len(b) <= smallMax && o.taker.TakeFrame(b) {
+	if o.pipe != nil && o.queued == 0 && len(b) <= smallMax && o.pipe.takeFrame(b) {
 		return nil
 	}
 	if len(b) > smallMax {
@@ -278,6 +278,13 @@ func (o *outbox) queuedBytes() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.queued
+}
+
+// isEmpty reports whether the outbox is open, and all its frames are written.
+func (o *outbox) isEmpty() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.queued == 0 && !o.closed
 }
 
 // take moves the next segments to batch. last is true when the outbox is closed and

@@ -1,11 +1,11 @@
 package transport
 
 // SetCredit replaces the credit of a running consumer. A consumer that holds more keeps its messages,
-// and gets no others until it is below the new credit. Since machine version 3.
+// and gets no others until it is below the new credit.
 type SetCredit struct {
 	OpHeader
 	Consumer       uint32
-	CreditMessages uint32 // 0 means 32
+	CreditMessages uint32 // 0 means 32, and api.NoCredit none
 	CreditBytes    uint32 `body:"required"` // 0 means 8 MiB
 }
 

@@ -7,8 +7,7 @@
 // messages. Of FerryMQ's packages, it imports transport/api, transport/certs and
 // transport/wire.
 //
-// Only the aliases in aliases.go are for users. The rest of the package is no library: its names
-// may change.
+// The package is no library for users: its names may change.
 //
 // Where to start reading: op.go, body.go (with the files that it lists) and peer.go
 // define the messages. frame.go and preface.go define the bytes around them.

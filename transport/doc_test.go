@@ -109,7 +109,7 @@ func TestSpecificationNamesEverything(t *testing.T) {
 // message and of requests between nodes that the specification does not have.
 func TestSpecificationNamesEveryKind(t *testing.T) {
 	text := specification(t)
-	for file, want := range map[string]int{"api/explain.go": 40, "../cluster/requests.go": 9, "../cluster/internal/snapshot/requests.go": 5} {
+	for file, want := range map[string]int{"api/explain.go": 40, "../cluster/requests.go": 9, "../cluster/internal/snapshot/requests.go": 4} {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -145,7 +145,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	}
 	for _, s := range []any{
 		OpHeader{}, GroupInfo{}, NodeInfo{}, Result{}, Delivery{}, Closed{}, Answer{}, ClusterInfo{}, GroupStatus{}, MemberInfo{},
-		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TimelineQuery{}, TraceReply{}, TraceEvent{},
+		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainQuery{}, ExplainReason{}, TimelineQuery{}, TraceReply{}, TraceEvent{},
 		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{}, Identity{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		ShardList{}, ShardInfo{}, ReplicaWait{}, PlacedNode{}, ShardChange{}, ReplicaChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},
@@ -158,6 +158,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	} {
 		sent[reflect.TypeOf(s).Name()] = reflect.TypeOf(s).NumField()
 	}
+	sent["Delivery"]-- // Sharers stays in the process
 	if len(sent) < 60 {
 		t.Errorf("only %d frames and structs were found", len(sent))
 	}

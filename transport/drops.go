@@ -2,7 +2,7 @@ package transport
 
 import "github.com/ferrymq/ferrymq/transport/api"
 
-// QueryDrops is a value of Query.Kind, and needs machine version 4. The reply is a DropList: of the queue
+// QueryDrops is a value of Query.Kind. The reply is a DropList: of the queue
 // Name, or without a name of the queues, topics and exchanges that have dropped messages last.
 const QueryDrops = "drops"
 

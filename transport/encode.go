@@ -185,11 +185,15 @@ func resize[T any](s []T, n int) []T {
 }
 
 // Commit settles and publishes messages atomically. It has at most api.MaxItems settles
-// and messages, and the messages have at most api.MaxOperationBytes.
+// and messages, and the messages together have at most the size of a large message.
 type Commit struct {
 	OpHeader
 	Settles   []api.SettleItem
 	Publishes []CommitPublish `body:"required"`
+
+	// Added later:
+
+	Replay *api.ReplayStep // of the replay into the one queue of Publishes; needs machine version 11
 }
 
 // CommitPublish has the messages of a Commit for one queue or topic, as in Publish. If Queue is "",
@@ -222,7 +226,11 @@ func (p *CommitPublish) read(c *wire.Cursor, payload []byte) {
 
 // AppendTo appends the encoded body.
 func (m Commit) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 3)
+	if m.Replay == nil {
+		b = wire.AppendArrayLen(b, 3)
+	} else {
+		b = wire.AppendArrayLen(b, 4)
+	}
 	b = m.OpHeader.AppendTo(b)
 	b = wire.AppendArrayLen(b, len(m.Settles))
 	for i := range m.Settles {
@@ -231,6 +239,9 @@ func (m Commit) AppendTo(b []byte) []byte {
 	b = wire.AppendArrayLen(b, len(m.Publishes))
 	for i := range m.Publishes {
 		b = m.Publishes[i].AppendTo(b)
+	}
+	if m.Replay != nil {
+		b = appendBody(b, m.Replay)
 	}
 	return b
 }
@@ -249,6 +260,20 @@ func (m *Commit) Decode(payload []byte) error {
 	for i := range m.Publishes {
 		m.Publishes[i].read(&c, payload)
 	}
+	m.Replay = nil
+	if more > 0 {
+		m.Replay, more = readReplayStep(&c), more-1
+	}
 	c.SkipN(more)
 	return decoded(&c, "Commit")
+}
+
+func readReplayStep(c *wire.Cursor) *api.ReplayStep {
+	if c.Nil() {
+		return nil
+	}
+	more := c.Fields(4)
+	step := &api.ReplayStep{ID: c.Uint(), From: c.Uint(), To: c.Uint(), Missing: c.Uint()}
+	c.SkipN(more)
+	return step
 }

@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"sync"
+
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -164,6 +166,20 @@ func (x *Closed) read(c *wire.Cursor) {
 	x.Consumer = c.Uint32()
 	x.Code = api.Code(c.Uint16())
 	c.SkipN(more)
+}
+
+var freeEvents = sync.Pool{New: func() any { return new(Events) }}
+
+// NewEvents returns empty Events, whose lists may have been used before.
+func NewEvents() *Events { return freeEvents.Get().(*Events) }
+
+// Free keeps the lists for NewEvents, without their records.
+func (e *Events) Free() {
+	clear(e.Results)
+	clear(e.Deliveries)
+	clear(e.Answers)
+	*e = Events{Results: e.Results[:0], Deliveries: e.Deliveries[:0], Closed: e.Closed[:0], Answers: e.Answers[:0]}
+	freeEvents.Put(e)
 }
 
 // AppendTo appends the encoded body.

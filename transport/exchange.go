@@ -6,7 +6,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The operations and queries of exchanges and bindings. All need machine version 3.
+// The operations and queries of exchanges and bindings.
 
 // Values of Query.Kind, with the type of the QueryReply's body. For a BindingList, Query.After is the
 // BindingCursor of the last binding.
@@ -22,7 +22,7 @@ const (
 	QueryBuiltInExchanges = "built-in-exchanges"
 
 	// QueryBound has a Binding as its Body, and the source as its Name. The BindingList has that binding only
-	// if a Bind of this user would succeed and change nothing. It is empty before machine version 5.
+	// if a Bind of this user would succeed and change nothing.
 	QueryBound = "bound"
 
 	// QueryKeys returns a KeyList of the exchange Name, from the key After on. It needs machine version 10.
@@ -57,12 +57,16 @@ type ExchangeRelabel struct {
 type Bind struct {
 	OpHeader
 	Binding api.Binding `body:"required"`
+	// If is a condition for a subscription of SNS (snstopic.Condition), or "". If it holds, the binding replaces all
+	// revisions of the subscription. Otherwise the result is CodeConflict. It needs machine version 11.
+	If string
 }
 
 // Unbind removes a binding. The value of its result is 1, or 0 if there was none.
 type Unbind struct {
 	OpHeader
 	Binding api.Binding `body:"required"`
+	If      string      // as in Bind; if it holds, all revisions are removed
 }
 
 // ExchangeList is a page of exchanges, ordered by name.
@@ -82,6 +86,16 @@ type KeyList struct {
 	Labels []api.Label
 	Keys   []KeyInfo
 	Next   string `body:"required"` // the first key of the next page; "": there is none
+
+	// Added later:
+
+	Version uint16 // the machine version of the shard; 0 from release 0.10.0
+	// Stamp changes with all that the pages have in Keys. If the query has it as its Body, Unchanged is set in place
+	// of Keys and Next.
+	Stamp     string
+	Unchanged bool
+	Kept      bool   // the exchange has a history
+	Checksum  uint64 // for routed.Address, if it has one
 }
 
 // KeyInfo describes the bindings with one key, and names neither their destinations nor their owners.
@@ -90,6 +104,12 @@ type KeyInfo struct {
 	Subscribes bool   // one of them is a subscription of SNS, which the other fields describe
 	Arguments  []byte // of its highest revision
 	Delay      string `body:"required"` // the DelaySeconds of its queue, or ""
+
+	// Added later:
+
+	StrayFilter bool // one of them has a filter of SNS, but is no subscription
+	Standard    bool // its queue is no FIFO queue
+	Stopped     bool // its owner lacks a right
 }
 
 func (e ExchangeRelabel) AppendTo(dst []byte) []byte   { return appendBody(dst, &e) }

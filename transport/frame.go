@@ -28,7 +28,7 @@ const HeaderSize = 16
 // A connection that has sent more than that gets as much at once, up to readStepMax.
 const (
 	readStep    = 64 << 10
-	readStepMax = 512 << 10
+	readStepMax = FrameMax
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -46,27 +46,27 @@ func (f Frame) Size() int { return HeaderSize + len(f.Payload) }
 
 // AppendFrame appends the frame to dst.
 func AppendFrame(dst []byte, f Frame) []byte {
-	dst, start := BeginFrame(dst)
-	return EndFrame(append(dst, f.Payload...), start, f.Op, f.Flags, f.Stream)
-}
-
-// BeginFrame appends an empty header. The caller appends the payload and calls EndFrame
-// with start.
-func BeginFrame(dst []byte) (out []byte, start int) {
-	var header [HeaderSize]byte
-	return append(dst, header[:]...), len(dst)
-}
-
-// EndFrame writes the header of the frame that begins at start and ends with dst.
-func EndFrame(dst []byte, start int, op Op, flags uint16, stream uint32) []byte {
-	h := dst[start : start+HeaderSize]
-	payload := dst[start+HeaderSize:]
-	binary.BigEndian.PutUint32(h, uint32(len(payload)))
-	binary.BigEndian.PutUint16(h[4:], uint16(op))
-	binary.BigEndian.PutUint16(h[6:], flags)
-	binary.BigEndian.PutUint32(h[8:], stream)
-	binary.BigEndian.PutUint32(h[12:], checksum(h, payload))
+	start := len(dst)
+	dst = append(append(dst, make([]byte, HeaderSize)...), f.Payload...)
+	putHeader(dst[start:], f.Op, f.Flags, f.Stream)
+	putChecksum(dst[start:])
 	return dst
+}
+
+// BeginFrame returns a FrameBuffer with an empty header. The caller appends a payload of about size bytes, and passes
+// the result to Conn.SendBuilt.
+func BeginFrame(size int) []byte { return append(FrameBuffer(size), make([]byte, HeaderSize)...) }
+
+// putHeader writes the header of a frame, without the checksum.
+func putHeader(frame []byte, op Op, flags uint16, stream uint32) {
+	binary.BigEndian.PutUint32(frame, uint32(len(frame)-HeaderSize))
+	binary.BigEndian.PutUint16(frame[4:], uint16(op))
+	binary.BigEndian.PutUint16(frame[6:], flags)
+	binary.BigEndian.PutUint32(frame[8:], stream)
+}
+
+func putChecksum(frame []byte) {
+	binary.BigEndian.PutUint32(frame[12:], checksum(frame, frame[HeaderSize:]))
 }
 
 func checksum(header, payload []byte) uint32 {
@@ -80,14 +80,14 @@ func checksum(header, payload []byte) uint32 {
 // otherwise the error of r.
 func ReadFrame(r io.Reader, buf []byte, limit uint32) (Frame, error) {
 	if cap(buf) < HeaderSize {
-		return readFrame(r, make([]byte, HeaderSize), buf, limit, readStep)
+		return readFrame(r, make([]byte, HeaderSize), buf, limit, readStep, true)
 	}
-	return readFrame(r, buf[:HeaderSize], buf, limit, readStep)
+	return readFrame(r, buf[:HeaderSize], buf, limit, readStep, true)
 }
 
 // readFrame implements ReadFrame. h is the memory for the header, which may be part of
 // buf. first is the most memory that is allocated before any of the payload has arrived.
-func readFrame(r io.Reader, h, buf []byte, limit uint32, first int) (Frame, error) {
+func readFrame(r io.Reader, h, buf []byte, limit uint32, first int, verify bool) (Frame, error) {
 	if _, err := io.ReadFull(r, h); err != nil {
 		if err == io.ErrUnexpectedEOF {
 			err = frameError(ErrTruncated, 0, "stream ends inside a header")
@@ -102,7 +102,7 @@ func readFrame(r io.Reader, h, buf []byte, limit uint32, first int) (Frame, erro
 	if f.Payload, err = readPayload(r, buf, length, first); err != nil {
 		return Frame{}, err
 	}
-	if crc32.Update(sum, castagnoli, f.Payload) != want {
+	if verify && crc32.Update(sum, castagnoli, f.Payload) != want {
 		return Frame{}, frameError(ErrChecksum, 12, "of a frame with "+f.Op.String())
 	}
 	return f, nil

@@ -13,7 +13,7 @@ import (
 // for the body itself. During decoding, the msgpack library has a second copy of each
 // string in its own buffer.
 const (
-	heldPerByte = 39 // a QueueInfo whose later fields are missing comes closest
+	heldPerByte = 42 // a QueueInfo whose later fields are missing comes closest
 	heldBase    = 1 << 10
 )
 

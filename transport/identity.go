@@ -31,4 +31,6 @@ type Identity struct {
 	Person  string // with LoginOIDC, like Subject and Issuer
 	Subject string
 	Issuer  string
+
+	QueueType string // the node's default for the virtual hosts that have none; "": classic
 }

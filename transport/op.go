@@ -60,6 +60,8 @@ const (
 	OpWatch   Op = 50 // Watch; answered by QueryReply or Error
 
 	OpExchangeRelabel Op = 51 // ExchangeRelabel
+	OpKeep            Op = 52 // Keep
+	OpReplay          Op = 53 // Replay
 )
 
 // Ops a server sends to a client.
@@ -103,7 +105,7 @@ var opNames = map[Op]string{
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",
 	OpWatch: "Watch", OpPeerWatch: "PeerWatch", OpPeerWatchReply: "PeerWatchReply",
-	OpRoute: "Route", OpSchedule: "Schedule", OpExchangeRelabel: "ExchangeRelabel",
+	OpRoute: "Route", OpSchedule: "Schedule", OpExchangeRelabel: "ExchangeRelabel", OpKeep: "Keep", OpReplay: "Replay",
 }
 
 // String returns the name of the op, as in the documentation.

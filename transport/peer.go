@@ -36,6 +36,7 @@ type PeerSubmit struct {
 	Commands []byte `body:"required"` // Count msgpack binaries; aliases the frame
 	Sessions bool   // only results of the same session must be in order
 	Applied  uint64 // the last entry in the state of the sender's replica; 0: it has none. Only sent with Sessions
+	Repeats  bool   // a PeerEvents for the sender needs the record of a message only in its first delivery
 }
 
 // PeerResult is the result of one command.
@@ -50,7 +51,7 @@ type PeerDelivery struct {
 	Epoch    uint64
 	Delivery Delivery `body:"required"` // without its Handle
 	// RecordBytes is the size of a record that the receiver can find again, in its replica or at the
-	// leader. Delivery.Record may then be empty. Since machine version 4.
+	// leader. Delivery.Record may then be empty.
 	RecordBytes uint32
 }
 
@@ -109,22 +110,27 @@ const (
 // AppendTo appends the encoded body. Commands must have Count binaries.
 func (p PeerSubmit) AppendTo(b []byte) []byte {
 	fields := 3
-	if p.Sessions {
-		fields++
-		if p.Applied > 0 {
-			fields++
-		}
+	switch {
+	case p.Repeats:
+		fields = 6
+	case p.Sessions && p.Applied > 0:
+		fields = 5
+	case p.Sessions:
+		fields = 4
 	}
 	b = wire.AppendArrayLen(b, fields)
 	b = wire.AppendUint(b, uint64(p.Group))
 	b = wire.AppendUint(b, p.First)
 	b = wire.AppendArrayLen(b, int(p.Count))
 	b = append(b, p.Commands...)
-	if p.Sessions {
+	if fields > 3 {
+		b = wire.AppendBool(b, p.Sessions)
+	}
+	if fields > 4 {
+		b = wire.AppendUint(b, p.Applied)
+	}
+	if fields > 5 {
 		b = wire.AppendBool(b, true)
-		if p.Applied > 0 {
-			b = wire.AppendUint(b, p.Applied)
-		}
 	}
 	return b
 }
@@ -137,13 +143,17 @@ func (p *PeerSubmit) Decode(payload []byte) error {
 	p.Group = c.Uint32()
 	p.First = c.Uint()
 	p.Count, p.Commands = readBinaries(&c, payload, CommandsMax)
-	p.Sessions, p.Applied = false, 0
+	p.Sessions, p.Applied, p.Repeats = false, 0, false
 	if more >= 1 {
 		p.Sessions = c.Bool()
 		more--
 	}
 	if more >= 1 {
 		p.Applied = c.Uint()
+		more--
+	}
+	if more >= 1 {
+		p.Repeats = c.Bool()
 		more--
 	}
 	c.SkipN(more)

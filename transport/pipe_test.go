@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	. "github.com/ferrymq/ferrymq/transport"
 )
 
@@ -58,10 +60,13 @@ func TestAFrameThatAPipeHasTakenArrivesAfterClose(t *testing.T) {
 		a, b := Pipe()
 		go func() {
 			synctest.Wait()
-			a.(FrameTaker).TakeFrame([]byte("last"))
-			a.Close()
+			c := NewConn(a, ConnOptions{})
+			if err := c.TrySend(Frame{Op: OpPing, Payload: []byte("last")}); err != nil {
+				t.Error(err)
+			}
+			c.Close()
 		}()
-		if got, err := io.ReadAll(b); string(got) != "last" || err != nil {
+		if got, err := io.ReadAll(b); !bytes.Equal(got, AppendFrame(nil, Frame{Op: OpPing, Payload: []byte("last")})) || err != nil {
 			t.Errorf("read %q, %v", got, err)
 		}
 		if _, err := b.Write([]byte("x")); !errors.Is(err, io.ErrClosedPipe) {
@@ -88,4 +93,59 @@ func TestTheReadDeadlineOfAPipeCanBeMovedAndRemoved(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { a.Close() })
 		fails(io.ErrClosedPipe, 62*time.Second)
 	})
+}
+
+func TestPassedEventsOvertakeNoFrameAndKeepAPipeAlive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := Pipe()
+		from, to := NewConn(a, ConnOptions{}), NewConn(b, ConnOptions{})
+		defer from.Close()
+		defer to.Close()
+		e, passed := NewEvents(), 0
+		to.ReceiveEvents(func(got *Events, _ func()) bool {
+			passed++
+			return got == e
+		})
+		to.SetReadTimeout(time.Minute)
+		frames := make(chan Frame)
+		go func() {
+			defer close(frames)
+			for f, err := to.ReadFrame(nil); err == nil; f, err = to.ReadFrame(nil) {
+				frames <- f
+			}
+		}()
+
+		require.NoError(t, from.SendBuilt(t.Context(), OpPong, 7, append(BeginFrame(10_000), make([]byte, 10_000)...)))
+		synctest.Wait()
+		require.False(t, from.PassEvents(e, nil), "the reader has not handled the frame")
+		require.EqualValues(t, 7, (<-frames).Stream)
+		for range 10 {
+			time.Sleep(30 * time.Second)
+			require.True(t, from.PassEvents(e, nil))
+		}
+		require.Equal(t, 10, passed)
+		require.False(t, from.PassEvents(NewEvents(), nil), "the receiver refuses them")
+		<-frames // the timeout ends the reader
+		require.False(t, from.PassEvents(e, nil))
+	})
+}
+
+func TestAPipeHasChecksumsForAReaderThatDoesNotKnowIt(t *testing.T) {
+	a, b := Pipe()
+	from := NewConn(a, ConnOptions{})
+	defer from.Close()
+	require.NoError(t, from.SendBuilt(t.Context(), OpPong, 7, append(BeginFrame(4), "body"...)))
+	f, err := ReadFrame(b, nil, FrameMax)
+	require.NoError(t, err)
+	require.Equal(t, "body", string(f.Payload))
+}
+
+func TestALargeFrameBufferWastesAtMostAQuarter(t *testing.T) {
+	for size := 256 << 10; size < 3<<20; size += 9973 {
+		b := FrameBuffer(size)
+		require.Empty(t, b)
+		require.GreaterOrEqual(t, cap(b), size+HeaderSize)
+		require.LessOrEqual(t, cap(b), (size+HeaderSize)*5/4)
+		FreeFrameBuffer(append(b, 1))
+	}
 }

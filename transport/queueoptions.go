@@ -5,7 +5,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // QueryLabels is the Query.Kind that reads the labels of the queue Name. Its reply is a LabelList.
 const QueryLabels = "labels"
 
-// QueueOptions changes some options of a queue, from machine version 3 on.
+// QueueOptions changes some options of a queue.
 type QueueOptions struct {
 	OpHeader
 	Queue  string
@@ -15,7 +15,7 @@ type QueueOptions struct {
 func (q QueueOptions) AppendTo(dst []byte) []byte   { return appendBody(dst, &q) }
 func (q *QueueOptions) Decode(payload []byte) error { return Unmarshal(payload, q) }
 
-// QueueChange changes some settings and options of a queue, all or none, from machine version 4 on.
+// QueueChange changes some settings and options of a queue, all or none.
 type QueueChange struct {
 	OpHeader
 	Queue  string

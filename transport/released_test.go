@@ -14,7 +14,7 @@ import (
 // TestReleasedFramesAreUnderstood decodes the frames of a released build and encodes
 // them again. Each value must be where it was; only new values may follow.
 func TestReleasedFramesAreUnderstood(t *testing.T) {
-	for _, release := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
+	for _, release := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af", "c39d8892"} {
 		t.Run(release, func(t *testing.T) { checkReleasedFrames(t, "testdata/released-"+release+".txt") })
 	}
 }

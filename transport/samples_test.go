@@ -113,6 +113,7 @@ func samples(t testing.TB) []sample {
 			Records: wire.AppendBytes(nil, append((&routed.Address{Exchange: "orders", Keys: []string{"eu.new"}}).AppendTo(nil), hexFile(t, "record/testdata/golden/plain.hex")...))}),
 		of("cancel", OpCancel, 13, Cancel{OpHeader: OpHeader{Handle: 1, Number: 45, AnsweredThrough: 44}, Consumer: 3, Return: true}),
 		of("consume-sole", OpConsume, 11, Consume{OpHeader: OpHeader{Handle: 1, Number: 44, AnsweredThrough: 43}, Consumer: 3, Queue: "jobs", Sole: true}),
+		of("consume-priority", OpConsume, 11, Consume{OpHeader: OpHeader{Handle: 1, Number: 44, AnsweredThrough: 43}, Consumer: 3, Queue: "jobs", Priority: -5}),
 		of("set-credit", OpSetCredit, 12, SetCredit{OpHeader: OpHeader{Handle: 1, Number: 45, AnsweredThrough: 44}, Consumer: 3, CreditMessages: 500, CreditBytes: 16 << 20}),
 		of("credit", OpCredit, 0, Credit{Handle: 1, Consumer: 4, Through: 1 << 20}),
 		of("queuecreate", OpQueueCreate, 5, QueueCreate{OpHeader: OpHeader{Handle: 1, Number: 1}, Queue: "jobs", Settings: settings}),
@@ -141,6 +142,7 @@ func samples(t testing.TB) []sample {
 		of("peersubmit", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 2, Commands: []byte{0xc4, 2, 6, 1, 0xc4, 1, 9}}),
 		of("peersubmit-sessions", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 1, Commands: []byte{0xc4, 1, 9}, Sessions: true}),
 		of("peersubmit-applied", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 1, Commands: []byte{0xc4, 1, 9}, Sessions: true, Applied: 77}),
+		of("peersubmit-repeats", OpPeerSubmit, 0, PeerSubmit{Group: 0, First: 1000, Count: 1, Commands: []byte{0xc4, 1, 9}, Sessions: true, Repeats: true}),
 		of("peerevents", OpPeerEvents, 0, PeerEvents{Term: 7, Results: []PeerResult{{Number: 1000, Result: results[0]}},
 			Deliveries: []PeerDelivery{{Session: sampleSession, Epoch: 2, Delivery: delivery}},
 			Closed:     []PeerClosed{{Session: sampleSession, Epoch: 2, Closed: Closed{Consumer: 2, Code: api.CodeSessionExpired}}}}),
@@ -154,6 +156,7 @@ func samples(t testing.TB) []sample {
 	out = append(out, commitSamples(record, rich)...)
 	out = append(out, adminSamples()...)
 	out = append(out, exchangeSamples()...)
+	out = append(out, historySamples()...)
 	out = append(out, scheduleSamples(record)...)
 	out = append(out, watchSamples()...)
 	return append(out, inspectSamples(record)...)

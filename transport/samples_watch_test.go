@@ -8,6 +8,7 @@ func watchSamples() []sample {
 	return []sample{
 		of("watch", OpWatch, 31, watch),
 		of("queryreply-watch", OpQueryReply, 31, QueryReply{Body: Marshal(&reply)}),
+		of("queryreply-watch-repeatable", OpQueryReply, 31, QueryReply{Body: Marshal(&WatchReply{Repeatable: []string{"try-1"}})}),
 		of("peerwatch-attempt", OpPeerWatch, 0, PeerWatch{ID: 78, Watch: Watch{Queue: "jobs", Want: 10, AttemptID: "try-1", User: "ann"}}),
 		of("peerwatch", OpPeerWatch, 0, PeerWatch{ID: 77, Watch: watch}),
 		of("peerwatchreply", OpPeerWatchReply, 0, PeerWatchReply{ID: 77, Reply: reply}),

@@ -6,7 +6,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The operation and the queries of schedules. All need machine version 3.
+// The operation and the queries of schedules.
 
 // Values of Query.Kind. Each is answered with a ScheduleList. For a further page, Query.After is the
 // ScheduleCursor of the last schedule.

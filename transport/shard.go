@@ -45,7 +45,7 @@ type ShardInfo struct {
 	Voters     []string // nodes whose replica votes, as the leader last reported
 	Leader     string   // "" if none is known
 	Behind     bool     // its leader has not applied the last revocation of rights, or it has no leader
-	Users      []string `body:"required"` // whose clients work in this shard if they do not route by themselves
+	Users      []string `body:"required"` // only nodes up to 0.10.0 fill it
 
 	Waits []ReplicaWait // ordered by node; none from an older build
 }
@@ -77,7 +77,7 @@ type LayoutChanged struct {
 const (
 	ControlCreateShard  = "create-shard"  // ShardChange
 	ControlDeleteShard  = "delete-shard"  // ShardChange with only Shard
-	ControlAssign       = "assign"        // ShardChange with Shard, Names and Users
+	ControlAssign       = "assign"        // ShardChange with Shard and Names
 	ControlUnassign     = "unassign"      // the same
 	ControlSetReplicas  = "set-replicas"  // ReplicaChange
 	ControlRecoverShard = "recover-shard" // ShardRecovery
@@ -90,8 +90,8 @@ const (
 // ShardChange creates or changes a shard. Shard may also be the name of a family.
 type ShardChange struct {
 	Shard      string
-	Names      []string // names and prefixes; a new shard also gets "<Shard>.>"
-	Users      []string
+	Names      []string       // names and prefixes; a new shard also gets "<Shard>.>"
+	Users      []string       // has no effect; clients up to 0.10.0 can send it
 	Replicas   uint32         // 1, 3 or 5; 0 means 3, and for the shard memory as many as main has
 	Count      uint32         // above 1: so many shards, "<Shard>-0" and so on, over which the prefixes are spread
 	Durability api.Durability `body:"required"`

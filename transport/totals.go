@@ -6,7 +6,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // from lists, so it needs no machine version of its own.
 const QueryHiddenTotals = "hidden-totals"
 
-// QuerySummaries is a value of Query.Kind, from machine version 6 on. It is like QueryQueues, but the reply is a
+// QuerySummaries is a value of Query.Kind. It is like QueryQueues, but the reply is a
 // SummaryList, and has no built-in dead-letter queues.
 const QuerySummaries = "summaries"
 
@@ -16,7 +16,7 @@ type SummaryList struct {
 	More   bool `body:"required"`
 }
 
-// QueueNames can be the Query.Body of "queues", from machine version 6 on. The list then has only these queues.
+// QueueNames can be the Query.Body of "queues". The list then has only these queues.
 type QueueNames struct {
 	Names []string `body:"required"`
 }

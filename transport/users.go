@@ -49,11 +49,10 @@ type AccessDocument struct {
 	CertificatesRefused []string
 
 	Extras []byte // see access.ParseExtras
-	// FullRevision also counts the changes of extras in a cluster without users. FullDocument is set if it
-	// has patterns that Document leaves out for older clients. Only replies to QueryAccess have them.
+	// FullRevision also counts the changes of extras in a cluster without users. Only replies to QueryAccess have it.
 	FullRevision uint64
-	FullDocument []byte
-	// PartsDocument is set if it has additions of access.VersionParts, which both others leave out.
+	// A node of 0.10.0 leaves newer patterns out of Document. The last of these two that is set then has them all.
+	FullDocument  []byte
 	PartsDocument []byte
 	// OwnAlternates are the exchanges that keep their alternates, although the policies in Extras no longer give
 	// them. Only changes have it.

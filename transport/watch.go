@@ -17,7 +17,7 @@ type Watch struct {
 
 	// With an AttemptID the watch does not wait, and only asks whether a take with that ID would get messages.
 	AttemptID string
-	User      string // whose AttemptID it is; set by the client's node
+	User      string // whose takes are meant; set by the client's node
 }
 
 // WatchReply answers a Watch. It is zero if the wait has passed without a message.
@@ -28,6 +28,9 @@ type WatchReply struct {
 	// Added later:
 
 	Unlocked bool // there are no messages, and the leader has checked Watch.Session
+
+	// Repeatable has attempt IDs of the user's takes that can be repeated, in order. Only a Watch that has waited gets them.
+	Repeatable []string
 }
 
 // PeerWatch passes a Watch on to the leader of its group. With Want 0 it withdraws the PeerWatch

@@ -3,7 +3,7 @@ module github.com/ferrymq/ferrymq/adapters/gocloud
 go 1.27.0
 
 require (
-	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
+	github.com/ferrymq/ferrymq v0.0.0-20270108134641-c39d8892c6c1
 	github.com/stretchr/testify v1.12.1
 	gocloud.dev v0.51.0
 )

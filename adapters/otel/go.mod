@@ -3,7 +3,7 @@ module github.com/ferrymq/ferrymq/adapters/otel
 go 1.27.0
 
 require (
-	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
+	github.com/ferrymq/ferrymq v0.0.0-20270108134641-c39d8892c6c1
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
@@ -23,6 +23,7 @@ require (
 	go.opentelemetry.io/otel/metric v1.48.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 )
 

@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/ferrymq/ferrymq v0.0.0-20270103114714-f0fe39af4847
+	github.com/ferrymq/ferrymq v0.0.0-20270108134641-c39d8892c6c1
 	github.com/stretchr/testify v1.12.1
 )
 
@@ -18,6 +18,7 @@ require (
 	github.com/vmihailenco/tagparser/v2 v2.0.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 )
 

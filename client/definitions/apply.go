@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -30,7 +30,7 @@ type Options struct {
 	// Prune deletes the definitions that the document lacks. It is refused for a document whose lists
 	// are all nil, as they are for an empty file.
 	Prune  bool
-	Force  bool   // with Prune, also delete queues that have messages, dead letters or consumers
+	Force  bool   // with Prune, also delete queues and histories that have messages, dead letters or consumers
 	Prefix string // in place of Document.Prefix, which must be empty or the same
 
 	OnlyMissing bool // only create: a definition that the cluster has is neither compared nor changed
@@ -40,7 +40,7 @@ type Options struct {
 	Users bool
 	// UpdateUsers is like Users, and also gives existing users the passwords and permissions of the file. It
 	// needs Force to remove the last administrator, or to take a right from a user without which one of the user's
-	// subscriptions, or the like, would stop. From machine version 6 on, bindings, alternates and dead-letter
+	// subscriptions, or the like, would stop. Bindings, alternates and dead-letter
 	// exchanges keep working.
 	UpdateUsers bool
 }
@@ -59,7 +59,7 @@ type Result struct {
 // Change is the creation, update or deletion of one definition.
 type Change struct {
 	Action Action `json:"action"`
-	Kind   string `json:"kind"` // shard, vhost, policy, queue, topic, subscription, exchange, binding or schedule
+	Kind   string `json:"kind"` // shard, vhost, policy, queue, topic, subscription, exchange, binding, schedule or history
 	// Name is for people. That of a binding or schedule has all that identifies it: "nightly to reports".
 	Name        string       `json:"name"`
 	Differences []Difference `json:"differences,omitempty"`
@@ -220,7 +220,8 @@ func (e interrupted) Unwrap() error { return e.cause }
 type task struct {
 	Change
 	steps []step
-	// alone is set if it changes the layout of the shards or the policies, which the cluster does one at a time.
+	// alone is set if it changes the layout of the shards or the policies, which the cluster does one at a time, or
+	// if its order matters.
 	alone bool
 }
 
@@ -249,15 +250,12 @@ func (t *task) run(ctx context.Context) error {
 		if errors.Is(err, client.ErrUnknownOutcome) {
 			t.Outcome = Unknown
 		}
-		t.Error = plainError.Replace(interruption(err).Error())
+		t.Error = errtext.Line(interruption(err))
 		return fmt.Errorf("%s %s: %w", t.Kind, t.Name, err)
 	}
 	t.Outcome = Done
 	return nil
 }
-
-// plainError turns an error of the client into one line without its prefix.
-var plainError = strings.NewReplacer("ferry: ", "", "\n", "; ")
 
 // run makes the changes of one phase after the other. After an error it waits for the changes that have
 // begun, so that their outcomes are known.

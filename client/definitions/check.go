@@ -14,8 +14,8 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/calendar"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/route"
@@ -52,6 +52,7 @@ func check(m *mistakes, d *Document) {
 	checkEach(m, d.Exchanges, c.exchange)
 	checkEach(m, d.Bindings, c.binding)
 	checkEach(m, d.Schedules, c.schedule)
+	checkEach(m, d.Histories, c.history)
 }
 
 // checkEach checks each definition, until so many mistakes are found that the search ends.
@@ -149,21 +150,15 @@ func (c *checker) shard(x *Shard) {
 	if c.assigned > api.MaxAssignments && len(x.Names) > 0 {
 		c.add(s, "names", "a cluster has at most %d assigned names and prefixes", api.MaxAssignments)
 	}
-	if x.Count > 1 && len(x.Users) > 0 {
-		c.add(s, "users", "a user is assigned to one shard: give %s-0 an entry with the users", x.Name)
-	}
 	for _, pattern := range x.Names {
 		c.check(s, "names", route.CheckPattern(pattern))
-		c.assignedOnce(s, "names", pattern)
-	}
-	for _, user := range x.Users {
-		c.check(s, "users", access.CheckUserName(user))
-		c.assignedOnce(s, "users", user)
+		c.assignedOnce(s, pattern)
 	}
 }
 
-// assignedOnce refuses a name or user that is assigned to a shard for the second time.
-func (c *checker) assignedOnce(s subject, key, name string) {
+// assignedOnce refuses a name that is assigned to a shard for the second time.
+func (c *checker) assignedOnce(s subject, name string) {
+	const key = "names"
 	if first, again := c.seen[key+" "+name]; again {
 		c.add(s, key, "%s is also assigned to %v in line %d", printable(name), first, first.lineOf(key))
 	}
@@ -309,7 +304,7 @@ func (c *checker) exchange(e *Exchange) {
 	if code, fault := (&api.Exchange{Type: e.Type, HashHeader: e.HashHeader, HashProperty: e.HashProperty}).Fault(); code != api.CodeOK {
 		c.add(s, "", "%s", fault)
 	}
-	if code, fault := (&api.Exchange{Labels: labelList(e.Labels)}).Fault(); code != api.CodeOK {
+	if code, fault := snstopic.ExchangeFault(&api.Exchange{Labels: labelList(e.Labels)}); code != api.CodeOK {
 		c.add(s, keyLabels, "%s", fault)
 	}
 }
@@ -324,7 +319,11 @@ func (c *checker) binding(b *Binding) {
 	if code, fault := (&api.Binding{Key: b.Key}).Fault(); code != api.CodeOK {
 		c.add(s, "key", "%s", fault)
 	}
-	if code, fault := (&api.Binding{Arguments: b.Arguments}).Fault(); code != api.CodeOK {
+	limit := api.MaxBindingArgumentBytes
+	if snstopic.HasAttributes(b.Arguments) { // the plan gives it the key of a subscription
+		limit = snstopic.MaxArgumentBytes
+	}
+	if code, fault := (&api.Binding{Arguments: b.Arguments}).FaultWithin(limit); code != api.CodeOK {
 		c.add(s, "arguments", "%s", fault)
 	}
 }
@@ -351,6 +350,27 @@ func (c *checker) schedule(x *Schedule) {
 		c.check(s, "at", err)
 		_, err = calendar.New("@daily", x.Zone, 0)
 		c.check(s, "zone", err)
+	}
+}
+
+func (c *checker) history(h *History) {
+	s := h.subject()
+	c.owned(s, "source", h.Source)
+	c.once(s, kindQueue, client.HistoryName(h.Source))
+	stored := api.HistorySettings{Source: h.Source, AgeMs: uint64(h.For.Milliseconds()), Max: limitsOf(h.HistorySettings), Shared: h.Shared}
+	isUnread := func(key string) bool { return h.gives(key) && c.unread[h.lineOf(key)] }
+	switch fault := stored.Fault(); {
+	case slices.ContainsFunc(keysOf(historyFields), isUnread): // it has its mistake already
+	case h.For == 0 && !h.gives("for"):
+		c.add(s, "", "for is missing: say how long it keeps a message, such as 7d")
+	case h.Shared && stored.Max != (api.HistorySize{}):
+		c.add(s, "shared", "the cluster chooses the limits of shared histories: remove this key, or max-bytes and max-memory")
+	case !h.Shared && (h.MaxBytes == 0 || h.MaxMemory == 0):
+		c.add(s, "", "it needs max-bytes and max-memory above 0: `ferry keep` with only --for proposes sizes")
+	case fault != "":
+		c.add(s, "", "%s", fault)
+	default:
+		c.millis(s, "for", h.For)
 	}
 }
 

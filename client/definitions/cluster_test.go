@@ -342,16 +342,6 @@ queues:
 	assert.Equal(t, "b", q.Shard)
 }
 
-func TestAClusterBeforeVersion3HasQueuesAndTopics(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "--machine-version", "2")
-	const file = "queues:\n  - name: a\n    ttl: 7d\n"
-	s.apply(plainly, file)
-	_, err := s.try(plainly, "queues: [{name: b}]\nexchanges: [{name: x}]")
-	assert.ErrorContains(t, err, "stdin:2: exchange x: this needs machine version 3")
-	assert.Equal(t, file, s.export())
-}
-
 func TestThousandsOfQueues(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long")
@@ -367,4 +357,26 @@ func TestThousandsOfQueues(t *testing.T) {
 	assert.Len(t, s.apply(plainly, file.String()), 2000)
 	t.Logf("applied in %v", time.Since(start))
 	assert.Equal(t, file.String(), s.export())
+}
+
+func TestApplyBringsBackADormantQueueWithItsBindings(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	const file = `
+queues: [{name: q, auto-delete: true}]
+bindings: [{source: amq.fanout, destination: q}]`
+	s.apply(plainly, file)
+	s.must(errorOf(s.conn.Publish(t.Context(), "q", client.Message{Delay: time.Hour})))
+	s.publish("q", "job")
+	for d, err := range s.conn.Messages(t.Context(), "q") {
+		s.must(err)
+		s.must(d.Ack(t.Context()))
+		break
+	}
+	require.Eventually(t, func() bool {
+		q, err := s.conn.Queue(t.Context(), "q")
+		return err == nil && q.Dormant
+	}, time.Minute, 20*time.Millisecond)
+	assert.Equal(t, []string{"create queue q: done", "create binding amq.fanout to q: done"}, s.apply(plainly, file))
+	assert.Empty(t, s.apply(plainly, file))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // Load returns the data for Read. path is a file, or a directory with RabbitMQ's definitions in several
@@ -47,6 +48,16 @@ func Load(path string) ([]byte, error) {
 	return all, nil
 }
 
+// noteSkipped names the files of a directory that Load skips, and that RabbitMQ would load.
+func (d *Document) noteSkipped() {
+	entries, _ := os.ReadDir(d.File) // none if it is no directory
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) != ".json" && !strings.HasPrefix(e.Name(), ".") && len(d.Notes) < maxMistakes {
+			d.Notes = append(d.Notes, located(d.File, 0, "left out (its name does not end in .json): "+printable(e.Name())))
+		}
+	}
+}
+
 // loadFile reads at most one byte more than MaxBytes, which is enough for Read to refuse the file.
 func loadFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
@@ -66,7 +77,9 @@ func loadJSON(path string) ([]byte, error) {
 	r := newReader()
 	// If decode fails, it has recorded a mistake, and there is no syntax to check.
 	text, ok := decode(&r.mistakes, data)
-	if m := rabbitmq.CheckSyntax(text); ok && m != nil {
+	if line := textfile.InvalidLine(text); line > 0 {
+		r.atLine(line, notUTF8)
+	} else if m := rabbitmq.CheckSyntax(text); ok && m != nil {
 		r.atLine(m.Line, "%s", m.Text)
 	}
 	return text, r.err(path, client.ErrInvalid)

@@ -1,4 +1,4 @@
-// Package definitions keeps the shards, queues, topics, subscriptions, exchanges, bindings and
+// Package definitions keeps the shards, queues, topics, subscriptions, exchanges, bindings, histories and
 // schedules of a cluster in a YAML file. `ferry export` and `ferry apply` are built on it, and
 // docs/reference/definitions-file.md describes the file.
 //

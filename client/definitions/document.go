@@ -13,8 +13,8 @@ import (
 type Document struct {
 	File string // the name of the file in mistakes
 	// Prefix limits the document to the names that begin with it: Apply neither changes nor deletes
-	// others. A binding counts by its destination, and a schedule by its target. A document with a
-	// prefix has no shards.
+	// others. A binding counts by its destination, a schedule by its target, and a history by its
+	// source. A document with a prefix has no shards.
 	Prefix string
 	// SeenBy is the user who has exported the document, unless that was an administrator. The document
 	// lacks what this user may not see, so Apply refuses to prune for any other user.
@@ -26,6 +26,7 @@ type Document struct {
 	Exchanges []Exchange
 	Bindings  []Binding
 	Schedules []Schedule
+	Histories []History
 	// Apply prunes vhosts and policies (deletes those that the document lacks) only if their list is not nil.
 	Vhosts   []Vhost
 	Policies []Policy
@@ -37,6 +38,8 @@ type Document struct {
 	// LeftOut has the durable queues, exchanges and bindings of a file of RabbitMQ's that the document lacks.
 	LeftOut []Mistake
 
+	asQuorum map[string]func() (rabbitmq.Queue, bool) // by name, the queues of a file of RabbitMQ's that have no type
+
 	users *rabbitmq.Users // a pointer, so that a printed document shows no password
 	edits *edits          // which entries were edited since the node last started; nil outside of ApplyEdits
 }
@@ -47,7 +50,7 @@ func (d *Document) Blank() bool { return d.namesNothing() && len(d.Vhosts)+len(d
 
 // namesNothing reports whether the document has at most virtual hosts and policies.
 func (d *Document) namesNothing() bool {
-	return d.Shards == nil && d.Queues == nil && d.Topics == nil && d.Exchanges == nil && d.Bindings == nil && d.Schedules == nil
+	return d.Shards == nil && d.Queues == nil && d.Topics == nil && d.Exchanges == nil && d.Bindings == nil && d.Schedules == nil && d.Histories == nil
 }
 
 // Position is the place of a definition in its file.
@@ -69,7 +72,7 @@ func (p Position) lineOf(key string) int {
 func (p Position) gives(key string) bool { return p.keys[key] > 0 }
 
 // Shard is a shard, or a family of shards. The shard "main" and the members of a family, such as
-// "web-0", can have a Shard too, with only Names and Users.
+// "web-0", can have a Shard too, with only Names.
 type Shard struct {
 	Position
 	Name string
@@ -118,6 +121,16 @@ type Schedule struct {
 	client.Schedule
 }
 
+// History keeps the messages of a queue, topic or exchange. A shared one has no MaxBytes and MaxMemory. Exchange is
+// needed only if a queue or topic has the name too.
+type History struct {
+	Position
+	Source string
+	client.HistorySettings
+	// SourceDeleted lets a cluster that lacks both the source and the history skip it with a note. Export sets it.
+	SourceDeleted bool
+}
+
 // Vhost is a virtual host of AMQP.
 type Vhost struct {
 	Position
@@ -150,6 +163,7 @@ const (
 	kindExchange     = "exchange"
 	kindBinding      = "binding"
 	kindSchedule     = "schedule"
+	kindHistory      = "history"
 	kindVhost        = "vhost"
 	kindPolicy       = "policy"
 )
@@ -166,6 +180,7 @@ func (p *Position) position() *Position { return p }
 func (s *Shard) subject() subject    { return subject{s.Position, kindShard, printable(s.Name)} }
 func (t *Topic) subject() subject    { return subject{t.Position, kindTopic, printable(t.Name)} }
 func (e *Exchange) subject() subject { return subject{e.Position, kindExchange, printable(e.Name)} }
+func (h *History) subject() subject  { return subject{h.Position, kindHistory, printable(h.Source)} }
 func (v *Vhost) subject() subject    { return subject{v.Position, kindVhost, printable(v.Name)} }
 
 func (x *Policy) subject() subject {

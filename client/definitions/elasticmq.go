@@ -18,6 +18,11 @@ import (
 
 const maxElasticMQBytes = 1 << 20
 
+var (
+	switchedOn    = []string{"true", "yes", "on"}
+	forwardLabels = []string{sqsqueue.CopyToLabel, sqsqueue.MoveToLabel}
+)
+
 // elasticReader lets a user of ElasticMQ, a local stand-in for SQS, keep its configuration file. It
 // turns that file, which is in HOCON, into a Document with the queues that CreateQueue of SQS would
 // make:
@@ -44,7 +49,7 @@ func readElasticMQ(name string, data []byte, other error) (*Document, error) {
 		r.atLine(0, "ElasticMQ's configuration may have at most %d bytes", maxElasticMQBytes)
 		return nil, r.err(name, client.ErrInvalid)
 	}
-	root, err := hocon.Parse(strings.ToValidUTF8(string(text), "\ufffd"), os.LookupEnv)
+	root, err := hocon.Parse(string(text), os.LookupEnv)
 	if e, ok := errors.AsType[*hocon.Error](err); ok {
 		r.atLine(e.Line, "read as ElasticMQ's configuration: %s", e.Text)
 		return nil, r.err(name, client.ErrInvalid)
@@ -73,8 +78,16 @@ func (r *elasticReader) read(root *hocon.Value) {
 	if v := root.Get("rest-sqs", "bind-port"); v != nil && v.Text != "9324" { // 9324 is ElasticMQ's default
 		r.note(v, "bind-port is ignored: set FERRY_API=:%s", printable(v.Text))
 	}
+	if v := root.Get("rest-sqs", "bind-hostname"); v != nil && v.Text != "0.0.0.0" {
+		r.note(v, "bind-hostname is ignored: FERRY_API sets the address")
+	}
 	if v := root.Get("auto-create-queues", "enabled"); r.isOn("auto-create-queues", v) {
 		r.note(v, "auto-create-queues is not supported: list each queue, or call CreateQueue")
+	}
+	for _, stored := range []string{"queues", "messages"} {
+		if v := root.Get(stored+"-storage", "enabled"); v != nil && slices.Contains(switchedOn, v.Text) {
+			r.note(v, "%s-storage is not read, so the %[1]s that ElasticMQ has stored are left out", stored)
+		}
 	}
 	queues := root.Get("queues")
 	if queues == nil {
@@ -83,6 +96,7 @@ func (r *elasticReader) read(root *hocon.Value) {
 	for _, key := range r.keys("queues", queues) {
 		r.readQueue(queues, key)
 	}
+	r.noteForwards(queues)
 }
 
 // nameOf returns the name of the queue that has this key in the object queues. The name of a FIFO queue
@@ -141,16 +155,73 @@ func (r *elasticReader) readQueue(queues *hocon.Value, name string) {
 					r.atLine(v.Get(tag).Line, "%s: want a text for %s", at, printable(tag))
 				}
 			}
-		case "copyTo", "copy-to", "moveTo", "move-to":
-			if v.Text != "" {
-				r.note(v, "%s is not supported: messages stay in this queue, and %s gets none", at, printable(v.Text))
-			}
+		case "copyTo", "copy-to":
+			r.forward(at, queues, v, labels, sqsqueue.CopyToLabel)
+		case "moveTo", "move-to":
+			r.forward(at, queues, v, labels, sqsqueue.MoveToLabel)
 		case "fifo", "created", "lastModified", "last-modified": // nameOf has read fifo, and the times are no settings
 		default:
 			r.note(v, "%s is an unknown key, and is ignored", at)
 		}
 	}
 	r.d.Queues = append(r.d.Queues, q)
+}
+
+// forward stores the target of copyTo or moveTo in a label. As in ElasticMQ, only a queue of the file counts.
+func (r *elasticReader) forward(at string, queues, target *hocon.Value, labels map[string]string, label string) {
+	stem := strings.TrimSuffix(target.Text, sqsqueue.FIFOSuffix)
+	switch {
+	case queues.Get(target.Text) != nil:
+		labels[label] = r.nameOf(queues, target.Text)
+	case r.nameOf(queues, stem) == target.Text && stem != target.Text:
+		labels[label] = target.Text
+	case target.Text != "":
+		r.note(target, "%s is ignored, because the file has no queue %s", at, printable(target.Text))
+	}
+}
+
+// noteForwards names what copyTo and moveTo do not reach, and the sends that they refuse.
+func (r *elasticReader) noteForwards(queues *hocon.Value) {
+	targets := map[string][]string{}
+	for _, q := range r.d.Queues {
+		for _, label := range forwardLabels {
+			if target := q.Options.Labels[label]; target != "" {
+				targets[q.Name] = append(targets[q.Name], target)
+			}
+		}
+	}
+	all := slices.Sorted(maps.Keys(targets))
+	var endless []string
+	for _, name := range all {
+		reached := slices.Clone(targets[name])
+		for i := 0; i < len(reached) && len(reached) <= sqsqueue.MaxForwards; i++ {
+			reached = append(reached, targets[reached[i]]...)
+		}
+		if len(reached) > sqsqueue.MaxForwards {
+			endless = append(endless, name)
+		}
+	}
+	if endless != nil {
+		r.note(queues, "copyTo and moveTo lead in a circle, or to more than %d queues, so sends to these queues are refused: %s",
+			sqsqueue.MaxForwards, strings.Join(endless, ", "))
+	}
+	if len(all) > 0 {
+		r.note(queues, "copyTo and moveTo forward no dead letters and no deliveries of SNS. "+
+			"In a cluster with users, remove them, or sends to these queues are refused: %s", strings.Join(all, ", "))
+	}
+}
+
+// staleForwardNotes names the existing queues that do not forward as ElasticMQ's file says. A start changes no queue,
+// and the releases up to 0.10.0 have created them without these labels.
+func staleForwardNotes(d *Document, have *state) (notes []string) {
+	for _, q := range d.Queues {
+		old := have.queues[q.Name]
+		differs := func(label string) bool { return old.def.Options.Labels[label] != q.Options.Labels[label] }
+		if d.ofElasticMQ && old != nil && slices.ContainsFunc(forwardLabels, differs) {
+			notes = append(notes, located(d.File, q.Line, about(q.subject(), "", "its copyTo or moveTo differs from the file, whose keys take effect only after ferry apply")))
+		}
+	}
+	return notes
 }
 
 // note adds a note with the line of v to the document. Notes have the same limits as mistakes.
@@ -175,7 +246,7 @@ func (r *elasticReader) isOn(at string, v *hocon.Value) bool {
 	if v == nil || slices.Contains([]string{"false", "no", "off"}, v.Text) {
 		return false
 	}
-	if !slices.Contains([]string{"true", "yes", "on"}, v.Text) {
+	if !slices.Contains(switchedOn, v.Text) {
 		r.atLine(v.Line, "%s: want true or false", at)
 	}
 	return true

@@ -23,12 +23,22 @@ func TestAMistypedSectionOfElasticMQHasANote(t *testing.T) {
 	assert.Equal(t, []string{"e.conf:2: queus is an unknown key, and is ignored: did you mean queues?"}, d.Notes)
 }
 
+func TestACommentOfElasticMQMayHaveAnyBytes(t *testing.T) {
+	d, err := definitions.Read("e.conf", []byte("# gr\xfc\xdfe\nqueues.a.tags.t = grüße // \xfc"))
+	require.NoError(t, err)
+	assert.Equal(t, "grüße", d.Queues[0].Options.Labels["sqs.tag.t"])
+}
+
 func TestAMistakeOfElasticMQHasItsLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"queues {":                           "want }",
 		"queues.a.delay = soon":              "want a duration",
 		"queues { a.fifo { fifo = true } }":  "needs quotes",
 		"queues.a.deadLettersQueue.name = b": "maxReceiveCount",
+		"queues.a.tags.t = gr\xfc\xdfe":      "not UTF-8",
+		"queues.a.tags.t = \"gr\xfc\"":       "not UTF-8",
+		"queues.a.tags.t = \"\"\"\xfc\"\"\"": "not UTF-8",
+		"queues.a.tags.gr\xfc\xdfe = t":      "not UTF-8",
 		"queues.a = 1":                       "want {",
 		"queues: [{name: a, tll: 1h}]":       `unknown key "tll"`,
 	} {
@@ -46,4 +56,46 @@ func TestAnUploadedFileCannotReadTheEnvironment(t *testing.T) {
 	assert.Equal(t, secret, d.Queues[0].Options.Labels["sqs.tag.team"])
 	_, err = definitions.ReadWithin("e.conf", file, definitions.Limits{})
 	require.Error(t, err)
+}
+
+func TestCopyToEndsWhenItIsRemovedFromTheFile(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, target := range []string{"b", ""} {
+		d, err := definitions.Read("e.conf", []byte(`queues { a { copyTo = "`+target+`" }, b {} }`))
+		require.NoError(t, err)
+		_, err = definitions.Apply(t.Context(), s.conn, d, plainly)
+		require.NoError(t, err)
+		labels, err := s.conn.QueueLabels(t.Context(), "a")
+		require.NoError(t, err)
+		assert.Equal(t, target, labels["sqs.CopyTo"])
+	}
+}
+
+func TestImportNamesWhereCopyToAndMoveToDoNotWork(t *testing.T) {
+	d, err := definitions.Read("e.conf", []byte(`queues { a { copyTo = b }, b { moveTo = c }, c {},
+		self { copyTo = self }, ping { copyTo = pong }, pong { moveTo = ping }, before { copyTo = ping } }`))
+	require.NoError(t, err)
+	require.Len(t, d.Notes, 2)
+	assert.Regexp(t, "circle.*refused: before, ping, pong, self$", d.Notes[0])
+	assert.Regexp(t, "SNS.*with users.*refused: a, b, before", d.Notes[1])
+}
+
+func TestAStartNamesTheCopyToThatAnExistingQueueLacks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	notes := func(o definitions.Options, keys string) string {
+		d, err := definitions.Read("e.conf", []byte("queues { a { "+keys+" }, b {} }"))
+		require.NoError(t, err)
+		result, err := definitions.Apply(t.Context(), s.conn, d, o)
+		require.NoError(t, err)
+		return strings.Join(result.Notes, "\n")
+	}
+	const differs = "queue a: its copyTo or moveTo differs"
+	start := definitions.Options{OnlyMissing: true}
+	assert.Empty(t, notes(start, ""), "as 0.10.0 has created it")
+	assert.Contains(t, notes(start, "copyTo = b"), differs)
+	assert.NotContains(t, notes(plainly, "copyTo = b"), differs)
+	assert.NotContains(t, notes(start, "copyTo = b"), differs)
+	assert.Contains(t, notes(start, ""), differs)
 }

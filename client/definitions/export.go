@@ -35,6 +35,7 @@ func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document,
 	}
 	d.Shards, d.Queues, d.Topics = exported(d, s.shards), exported(d, s.queues), exported(d, s.topics)
 	d.Exchanges, d.Bindings, d.Schedules = exported(d, s.exchanges), exported(d, s.bindings), exported(d, s.schedules)
+	d.Histories = exported(d, s.histories)
 	// Without entries these two lists stay nil, because an empty list would make Apply prune all vhosts or policies.
 	if vhosts := exported(d, s.vhosts); len(vhosts) > 0 {
 		d.Vhosts = vhosts

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
@@ -36,7 +37,7 @@ const (
 	roleName                // it identifies the definition, and a file must give it
 	roleNeeded              // like roleFixed, and a file must give it
 	roleSetting             // it can be changed
-	roleOption              // like roleSetting, from machine version 3 on
+	roleOption              // like roleSetting, for a field of client.QueueOptions
 	roleWeights             // the weights of tenants, which are changed by operations of their own
 )
 
@@ -99,6 +100,10 @@ func switchField[T any](key string, at func(*T) *bool) field[T] {
 
 func durationField[T any](key string, at func(*T) *time.Duration) field[T] {
 	return typedField(key, at, duration.Format, duration.Parse)
+}
+
+func sizeField[T any](key string, at func(*T) *uint64) field[T] {
+	return typedField(key, func(x *T) *bytesize.Bytes { return (*bytesize.Bytes)(at(x)) }, bytesize.Bytes.String, bytesize.Parse)
 }
 
 // countField returns a field for a number above 0. The value 0 stands for byDefault.

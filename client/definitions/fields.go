@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/attribute"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -37,6 +38,7 @@ const (
 	keyRefuse     = "refuse-when-full"
 	keyLabels     = "labels"
 	keyTenants    = "tenants"
+	keyIsExchange = "exchange"
 )
 
 // targetKeys say where dead letters go.
@@ -55,6 +57,7 @@ var sections = []field[Document]{
 	section(kindSubscription, subscriptionFields, func(d *Document) *[]Queue { return &d.Queues }),
 	section(kindExchange, exchangeFields, func(d *Document) *[]Exchange { return &d.Exchanges }),
 	section(kindBinding, bindingFields, func(d *Document) *[]Binding { return &d.Bindings }),
+	section(kindHistory, historyFields, func(d *Document) *[]History { return &d.Histories }),
 	section(kindSchedule, scheduleFields, func(d *Document) *[]Schedule { return &d.Schedules }),
 }
 
@@ -89,7 +92,8 @@ var shardFields = []field[Shard]{
 	shardDurability(),
 	ownPrefixField(),
 	setField("names", func(s *Shard) *[]string { return &s.Names }).as(roleSetting),
-	setField("users", func(s *Shard) *[]string { return &s.Users }).as(roleSetting),
+	// An export of 0.10.0 can have the users of a shard. They have no effect.
+	{key: "users", write: func(*Shard) *yaml.Node { return nil }, read: func(r *reader, _ *Shard, n *yaml.Node) { r.texts(n) }},
 }
 
 func shardDurability() field[Shard] {
@@ -117,14 +121,14 @@ var (
 	queueLabels  = mapField(keyLabels, func(q *Queue) *map[string]string { return &q.Options.Labels }, textNode, (*reader).text).as(roleOption)
 	queueTenants = mapField(keyTenants, func(q *Queue) *map[string]int { return &q.Tenants }, weightNode, readWeight).as(roleWeights)
 
-	queueFields = slices.Concat([]field[Queue]{queueName}, settingFields(settings.Queues), []field[Queue]{queueTenants, queueLabels})
+	queueFields = slices.Concat([]field[Queue]{queueName}, settingFields(settingtable.Queues), []field[Queue]{queueTenants, queueLabels})
 
 	subscriptionFields = slices.Concat([]field[Queue]{
 		queueName,
 		textField("topic", func(q *Queue) *string { return &q.Topic }).as(roleNeeded),
 		textField("filter", func(q *Queue) *string { return &q.Filter }, ">"), // ">" matches all messages
 		switchField("required", func(q *Queue) *bool { return &q.Required }),
-	}, settingFields(settings.Subscriptions), []field[Queue]{queueTenants, queueLabels})
+	}, settingFields(settingtable.Subscriptions), []field[Queue]{queueTenants, queueLabels})
 )
 
 // fields returns the keys that the queue or subscription can have.
@@ -156,7 +160,7 @@ func (q *Queue) ownSettings() *settings.Queue {
 }
 
 // settingFields returns a field for each setting that a queue or a subscription has.
-func settingFields(scope settings.Scope) (all []field[Queue]) {
+func settingFields(scope settingtable.Scope) (all []field[Queue]) {
 	for _, s := range settings.For(scope) {
 		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) { q.set(s, v) })
 		// The durability keeps the zero role, roleFixed. All other settings can be changed.
@@ -167,12 +171,12 @@ func settingFields(scope settings.Scope) (all []field[Queue]) {
 		}
 		// The overflow of a subscription depends on required, and "0s" would read as "at once".
 		// So a change shows no default for these.
-		subscriptionOverflow := scope != settings.Queues && s == settings.Overflow
-		optionalDuration := s.IsOption() && s.Kind == settings.Duration
+		subscriptionOverflow := scope != settingtable.Queues && s == settings.Overflow
+		optionalDuration := s.IsOption() && s.Kind == settingtable.Duration
 		if subscriptionOverflow || optionalDuration {
 			f.byDefault = ""
 		}
-		if lateOptions[s.Flag] != nil {
+		if isLateOption(s) {
 			f.write = func(q *Queue) *yaml.Node { return q.writeLateOption(s) }
 		}
 		all = append(all, f)
@@ -180,24 +184,26 @@ func settingFields(scope settings.Scope) (all []field[Queue]) {
 	return all
 }
 
-// lateOptions are the options that a policy can give, and that an older release leaves out of its exports. Each
-// function returns the text of the value that a queue's label records.
-var lateOptions = map[string]func(d policy.Declared, key string) string{
-	"wait-for-retry":       func(d policy.Declared, _ string) string { return strconv.FormatBool(d.WaitsForRetry()) },
-	policy.KeepRejected:    policy.Declared.Setting,
-	policy.TenantMaxLeased: policy.Declared.Setting,
+// isLateOption reports whether a policy can give an option that an older release leaves out of its exports.
+// wait-for-retry is no key of policies, but follows from their key retry.
+func isLateOption(s *settings.Setting) bool {
+	return s.Since > 0 && (s.InPolicies() || s.Rule == api.RuleWaitForRetry)
 }
 
-// byPolicy returns the value that a policy has given one of lateOptions, or nil for none or the default.
+// byPolicy returns the value that a policy has given a late option, or nil for none or the default.
 func (q *Queue) byPolicy(s *settings.Setting) any {
-	v, err := s.Parse(lateOptions[s.Flag](policy.ReadLabels(q.Name, q.Options.Labels), s.Flag))
+	d := policy.ReadLabels(q.Name, q.Options.Labels)
+	if s.Rule == api.RuleWaitForRetry && d.WaitsForRetry() {
+		return true
+	}
+	v, err := s.Parse(d.Setting(s.Flag))
 	if err != nil || v == s.DefaultValue() {
 		return nil
 	}
 	return v
 }
 
-// writeLateOption writes one of lateOptions. Other keys are left out when they have their default. This one is
+// writeLateOption writes a late option. Other keys are left out when they have their default. This one is
 // written even then if a policy gives it, because keepLateOptions may read a missing key as the policy's value.
 func (q *Queue) writeLateOption(s *settings.Setting) *yaml.Node {
 	v := s.Get(q.ownSettings())
@@ -260,7 +266,7 @@ var topicFields = append([]field[Topic]{textField("name", func(t *Topic) *string
 // are converted to those of a queue and back.
 func topicSettingFields() (all []field[Topic]) {
 	get := func(t *Topic) *settings.Queue { return &settings.Queue{QueueSettings: t.queueSettings()} }
-	for _, s := range settings.For(settings.Topics) {
+	for _, s := range settings.For(settingtable.Topics) {
 		all = append(all, settingField(s, get, func(t *Topic, v any) {
 			q := get(t)
 			s.Set(q, v)
@@ -305,6 +311,16 @@ var bindingFields = []field[Binding]{
 	{key: "arguments",
 		write: func(b *Binding) *yaml.Node { return argumentsNode(b.Arguments) },
 		read:  func(r *reader, b *Binding, n *yaml.Node) { b.Arguments = readArguments(r, n) }},
+}
+
+var historyFields = []field[History]{
+	textField("source", func(h *History) *string { return &h.Source }).as(roleName),
+	switchField(keyIsExchange, func(h *History) *bool { return &h.Exchange }),
+	durationField("for", func(h *History) *time.Duration { return &h.For }).as(roleSetting),
+	sizeField("max-bytes", func(h *History) *uint64 { return &h.MaxBytes }).as(roleSetting),
+	sizeField("max-memory", func(h *History) *uint64 { return &h.MaxMemory }).as(roleSetting),
+	switchField("shared", func(h *History) *bool { return &h.Shared }).as(roleSetting),
+	switchField("source-deleted", func(h *History) *bool { return &h.SourceDeleted }),
 }
 
 var vhostFields = []field[Vhost]{

@@ -79,9 +79,14 @@ queues:
 	assert.ErrorIs(t, err, client.ErrInvalid)
 }
 
-func TestRabbitMQFileWithARepeatedKeyOrInLatin1(t *testing.T) {
-	d := readExport(t, `{"queues":[{"vhost":"/","name":"first"}],`+"\n\"queues\":[{\"name\":\"gr\xfc\xdfe\"}]}")
+func TestLastOfARepeatedKeyOfRabbitMQCounts(t *testing.T) {
+	d := readExport(t, `{"queues":[{"vhost":"/","name":"first"}],`+"\n"+`"queues":[{"name":"last"}]}`)
 	require.Len(t, d.Queues, 1)
-	assert.Equal(t, "gr\ufffd\ufffde", d.Queues[0].Options.Labels["amqp.name"])
-	assert.Regexp(t, `:1: left out .*"queues".*:2: .*not UTF-8`, strings.Join(d.Notes, " "))
+	assert.Equal(t, "last", d.Queues[0].Name)
+	assert.Regexp(t, `:1: left out .*"queues"`, strings.Join(d.Notes, " "))
+}
+
+func TestRabbitMQFileInWindows1252IsRefusedWithItsLine(t *testing.T) {
+	_, err := definitions.Read("r.json", []byte(`{"rabbit_version":"4.0.0",`+"\n\"users\":[{\"name\":\"u\",\"password\":\"gr\xfc\xdfe\"}]}"))
+	assert.ErrorContains(t, err, "r.json:2: the line is not UTF-8")
 }

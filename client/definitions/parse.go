@@ -1,21 +1,18 @@
 package definitions
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"regexp"
 	"sort"
-	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // This file turns the bytes of a file into a tree of YAML nodes, in three steps. decode converts the file
@@ -35,41 +32,24 @@ const (
 	bytesPerWeight = 16
 )
 
+const notUTF8 = "the line is not UTF-8: save the file as UTF-8"
+
 // decode returns a file without a byte-order mark, and converts UTF-16 to UTF-8.
 func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 	if len(data) > MaxBytes {
 		m.atLine(0, "the file is larger than %v: split it by prefixes", bytesize.Bytes(MaxBytes))
 		return nil, false
 	}
-	text, err := io.ReadAll(bom.Decode(bufio.NewReader(bytes.NewReader(data))))
-	if err != nil {
-		m.atLine(0, "%v: save the file as UTF-8", err)
-		return nil, false
-	}
+	text = textfile.Decode(data)
 	if bytes.IndexByte(text, 0) >= 0 {
 		m.atLine(0, "the file is binary, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8")
 		return nil, false
 	}
-	return bom.WithLF(text), true
-}
-
-// invalidLine returns the first line that is not UTF-8, or 0.
-func invalidLine(text []byte) (number int) {
-	for line := range bytes.Lines(text) {
-		number++
-		if !utf8.Valid(line) {
-			return number
-		}
-	}
-	return 0
+	return text, true
 }
 
 // parse returns the only document of a file, or nil if it has none or cannot be read.
 func parse(r *reader, text []byte) *yaml.Node {
-	if line := invalidLine(text); line > 0 {
-		r.atLine(line, "the line is not UTF-8: save the file as UTF-8")
-		return nil
-	}
 	root := parseJSON(text)
 	if root == nil {
 		root = parseYAML(r, text)
@@ -104,56 +84,29 @@ func parseYAML(r *reader, text []byte) (root *yaml.Node) {
 	}
 }
 
-var (
-	// The first three match errors of the parser. syntaxError has two groups: the line, if any, and the message.
-	syntaxError   = regexp.MustCompile(`(?s)^yaml: (?:line (\d+): )?(.*)`)
-	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)' referenced`)
-	misplaced     = regexp.MustCompile(`^did not find expected (key|'-' indicator)`)
-	// needsQuotes matches a line whose value begins with @ or %, or with a * or > that begins no alias or block.
-	needsQuotes = regexp.MustCompile(`(:|^\s*-)\s+([@%]|[*>]([^\w\s]|\s+\S)|\*$)`)
+// errorPrefix matches the beginning of an error of the parser.
+var errorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+
+const (
+	misplaced   = "the line does not fit those above it: check its indentation and its quotes"
+	needsQuotes = "a text that begins with * or > needs quotes"
 )
 
-// explainSyntax adds a mistake for an error of the parser. The parser names no line for some errors, and
-// for others the line in which the enclosing list begins. So explainSyntax searches the lines for the usual
-// causes.
+// syntaxCauses has the usual cause of those errors of the parser that do not name it.
+var syntaxCauses = map[string]string{
+	"did not find expected key":                             misplaced,
+	"did not find expected '-' indicator":                   misplaced,
+	"did not find expected alphabetic or numeric character": needsQuotes,
+	"did not find expected comment or line break":           needsQuotes,
+	"found character that cannot start any token":           "indent with spaces, not tabs; a text that begins with @ % or ` needs quotes",
+	"could not find expected ':'":                           "want `key: value`, not other text or the marks of a merge conflict",
+}
+
+// explainSyntax adds a mistake for an error of the parser. It does not use the parser's line, which can be
+// missing, or that of the enclosing list.
 func explainSyntax(m *mistakes, text string, err error) {
-	parts := syntaxError.FindStringSubmatch(err.Error())
-	if parts == nil {
-		m.atLine(0, "invalid YAML: %v", err)
-		return
-	}
-	from, _ := strconv.Atoi(parts[1]) // the line of the error; 0 if the parser names none
-	isMisplaced := misplaced.MatchString(parts[2])
-	if isMisplaced {
-		from = firstLineWith(err, text) // the parser names the line of the enclosing list or mapping
-	}
-	anchor := unknownAnchor.FindStringSubmatch(parts[2])
-	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimSuffix(line, "\r")
-		number := i + 1
-		near := number == from || number == from+1 // the line of the error, or the next one
-		switch {
-		// The parser names no line for a control character.
-		case from == 0 && strings.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\r' }):
-			m.atLine(number, `invalid YAML: the line has a control character; in double quotes, write it like \x1b`)
-		case strings.HasPrefix(line, "<<<<<<< "):
-			m.atLine(number, "invalid YAML: the line begins a merge conflict: resolve it")
-		case anchor != nil && strings.Contains(line, "*"+anchor[1]):
-			m.atLine(number, "invalid YAML: no anchor &%s comes before this alias; a text that begins with * needs quotes", anchor[1])
-		case near && strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
-			m.atLine(number, "invalid YAML: the line is indented with a tab: use spaces")
-		case near && needsQuotes.MatchString(line):
-			m.atLine(number, "invalid YAML: a text that begins with * > @ or %% needs quotes")
-		default:
-			continue
-		}
-		return
-	}
-	if isMisplaced {
-		m.atLine(from, "invalid YAML: the line does not fit those above it: check its indentation and its quotes")
-		return
-	}
-	m.atLine(max(from, 1), "invalid YAML, here or below: %s", parts[2])
+	cause := errorPrefix.ReplaceAllString(err.Error(), "")
+	m.atLine(firstLineWith(err, text), "invalid YAML: %s", cmp.Or(syntaxCauses[cause], cause))
 }
 
 // firstLineWith returns the smallest number of lines of text for which the parser gives this error.

@@ -16,14 +16,14 @@ import (
 // A pattern, such as "orders.>" or a whole name, is assigned to a shard or to a family. A family is a set
 // of shards that were created together, such as jobs-0 and jobs-1, its members. A name that matches no
 // pattern is in main. An assignment is implicit if the cluster has made it by itself, to put a memory
-// queue, topic or exchange into the shard "memory".
+// queue, topic or exchange into the shard "memory", or if it puts a history beside its source.
 //
 // After a change of the assignments, call seal before shardOf.
 type placement struct {
 	shards   []place             // by group, which is the number of a shard in table; the first is main
 	groups   map[string][]uint32 // the groups of a shard (one) or of a family (all members), by its name
 	assigned map[string]string   // the shard or family of each pattern
-	implicit map[string]bool     // the patterns that are assigned only for a memory queue, topic or exchange
+	implicit map[string]bool     // the patterns that are assigned only for a memory queue, topic or exchange, or a history
 	table    route.Table         // as of the last call of seal
 }
 
@@ -57,6 +57,9 @@ func placementOf(s *state) *placement {
 				p.assigned[name], p.implicit[name] = i.Name, true
 			}
 		}
+	}
+	for name, shard := range s.historyShards {
+		p.assigned[name], p.implicit[name] = shard, true
 	}
 	p.seal()
 	return p

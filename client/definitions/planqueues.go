@@ -37,6 +37,7 @@ func planTopics(p *plan) {
 		if q := p.have.queues[t.Name]; q != nil {
 			p.add(s, "", "a %s has this name: %s", q.def.subject().kind, recreate)
 		}
+		p.refuseHistoryName(s, t.Name)
 		p.needsRights(s, t.Name, access.Manage)
 		task := p.change(phaseTopics, Create, s, given(topicFields, t))
 		task.alone = checkPlace(p, s, t.Name, t.Settings.Durability) // the cluster changes its layout one step at a time
@@ -47,9 +48,6 @@ func planTopics(p *plan) {
 // checkPlace checks that a new name gets a shard with its durability. It reports whether the creation
 // assigns the name to the shard "memory", which changes the layout.
 func checkPlace(p *plan, s subject, name string, d client.Durability) (assigns bool) {
-	if d == client.DurabilityMemory {
-		p.needsNewVersion(s, keyDurability)
-	}
 	if shard := p.places.shardOf(name); shard.durability != d {
 		p.add(s, keyDurability, "it is %v, but the name is assigned to shard %s, which has %v", d, shard.name, shard.durability)
 	}
@@ -91,6 +89,9 @@ func planQueues(p *plan) {
 			p.add(s, "", "a %s has this name: %s", have.def.subject().kind, recreate)
 		default:
 			p.noteStopped(s, have.stopped)
+			if have.info.Dormant {
+				wakeQueue(p, &q)
+			}
 			updateQueue(p, have, &q)
 		}
 	}
@@ -137,8 +138,18 @@ func (p *plan) noteExpiry(q *Queue) {
 	p.note(q.subject(), "ttl", "expired messages are lost, and do not go where its dead letters go: add `%s: true` to send them there, or `%[1]s: false` if this is meant", key)
 }
 
+// wakeQueue creates a dormant queue again, so that it can get its bindings.
+func wakeQueue(p *plan, q *Queue) {
+	p.needsRights(q.subject(), q.Name, access.Manage)
+	p.change(phaseQueues, Create, q.subject(), nil).then("its creation", func(ctx context.Context) error {
+		_, err := p.conn.CreateQueueIfMissing(ctx, q.Name, q.Settings)
+		return err
+	})
+}
+
 func createQueue(p *plan, q *Queue) {
 	s, first := q.subject(), *q // first is the queue as it is created
+	p.refuseHistoryName(s, q.Name)
 	p.needsRights(s, q.Name, access.Manage)
 	assigns := checkPlace(p, s, q.Name, q.Settings.Durability)
 	if _, target := q.target(); assigns || p.places.isImplicit(target) {
@@ -180,9 +191,6 @@ func (q *Queue) target() (key, name string) {
 // checkOptions checks that the user can give a queue the options that differ.
 func checkOptions(p *plan, q *Queue, differences []difference) {
 	s := q.subject()
-	for _, d := range withRole(differences, roleOption) {
-		p.needsNewVersion(s, d.key)
-	}
 	if key, target := q.target(); target != "" && hasKey(differences, targetKeys...) {
 		p.together(s, key, q.Name, target)
 		// Forwarding takes the dead letters from the queue and publishes them, with the rights of this user.
@@ -285,7 +293,7 @@ func (p *plan) changeQueue(t *task, oldLabels map[string]string, q *Queue, diffe
 	if hasKey(differences, "dispatch-rate") {
 		keys = append(keys, "dispatch-burst")
 	}
-	if hasKey(differences, "overflow") && p.have.tooOld == nil { // an old cluster lacks refuse-when-full
+	if hasKey(differences, "overflow") {
 		keys = append(keys, keyRefuse)
 	}
 	change := settings.Pick(q.ownSettings(), keys...).Operation()

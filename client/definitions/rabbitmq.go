@@ -1,7 +1,6 @@
 package definitions
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -16,19 +15,11 @@ import (
 func isRabbitMQ(text []byte) bool {
 	// Keys that only our format has. [1:] leaves out "name", which both formats have.
 	own := slices.Concat(keysOf(queueFields[1:]), keysOf(vhostFields[1:]),
-		[]string{keyPrefix, keySeenBy, "shards", "topics", "subscriptions", "schedules", "operator", "alternate", "delayed", "key"})
+		[]string{keyPrefix, keySeenBy, "shards", "topics", "subscriptions", "schedules", "histories", "operator", "alternate", "delayed", "key"})
 	return rabbitmq.Recognize(text, own)
 }
 
 func readRabbitMQ(r *reader, text []byte, d *Document) {
-	invalid := invalidLine(text)
-	if invalid > 0 {
-		text = bytes.Map(func(c rune) rune { return c }, text) // Map replaces each invalid byte by U+FFFD
-		// The new text counts against the limit of memory. If that is exceeded, take adds the mistake.
-		if !r.take(textCopies * len(text)) {
-			return
-		}
-	}
 	from := rabbitmq.Read(text, cmp.Or(r.limits.MatchTime, defaultMatchTime), r.take)
 	for _, m := range from.Mistakes {
 		// failf would hide later mistakes in the same line, and a whole export is often one line.
@@ -37,14 +28,11 @@ func readRabbitMQ(r *reader, text []byte, d *Document) {
 	for _, n := range from.Notes {
 		d.Notes = append(d.Notes, located(d.File, n.Line, n.Text))
 	}
-	if invalid > 0 {
-		d.Notes = append(d.Notes, located(d.File, invalid, "bytes that are not UTF-8 are read as U+FFFD, also in names and passwords: save the file as UTF-8"))
-	}
 	for _, x := range from.LeftOut {
 		d.LeftOut = append(d.LeftOut, Mistake(x))
 	}
 	d.Prefix, d.users = from.Prefix, from.Users
-	d.ofRabbitMQ = true
+	d.ofRabbitMQ, d.asQuorum = true, map[string]func() (rabbitmq.Queue, bool){}
 	if from.Extras.Policies != nil {
 		d.Policies = []Policy{} // not nil: the file has the list, even if it is empty
 	}
@@ -56,6 +44,9 @@ func readRabbitMQ(r *reader, text []byte, d *Document) {
 	}
 	for _, q := range from.Queues {
 		d.Queues = append(d.Queues, Queue{Position: Position{Line: q.Line}, Name: q.Name, Settings: q.Settings, Options: q.Options})
+		if q.AsQuorum != nil {
+			d.asQuorum[q.Name] = q.AsQuorum
+		}
 	}
 	for _, e := range from.Exchanges {
 		d.Exchanges = append(d.Exchanges, Exchange{Position{Line: e.Line}, e.Name, e.Exchange})

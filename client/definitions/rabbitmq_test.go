@@ -64,14 +64,12 @@ func TestRabbitMQExportNamesTheProtectionThatIsLeftOut(t *testing.T) {
 	}
 }
 
-func TestRabbitMQExportNamesEachLimitOfBytes(t *testing.T) {
+func TestRabbitMQExportNeedsNoNoteOnLimitsOfBytes(t *testing.T) {
 	const limit = `"pattern":"","definition":{"max-length-bytes":9}`
 	d := readExport(t, `{"vhosts":[],"policies":[{"vhost":"empty","name":"p",`+limit+`}],
 		"parameters":[{"name":"o","component":"operator_policy","value":{`+limit+`}}],
 		"queues":[{"name":"bytes","arguments":{"x-max-length-bytes":9}},{"name":"length","arguments":{"x-max-length":9}}]}`)
-	require.Len(t, d.Notes, 2)
-	assert.Regexp(t, `: max-length-bytes also counts headers.*: policy "p" in vhost "empty", operator policy "o"$`, d.Notes[0])
-	assert.Regexp(t, `: x-max-length-bytes also counts headers.*: queue "bytes"$`, d.Notes[1])
+	assert.Empty(t, d.Notes)
 	assert.Empty(t, d.LeftOut, "a strict import goes on")
 }
 

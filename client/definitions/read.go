@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // Read parses a file of definitions, and checks all that needs no cluster. The file is YAML or JSON, in
@@ -19,6 +20,9 @@ func Read(name string, data []byte) (*Document, error) {
 	if err != nil && strings.HasSuffix(strings.ToLower(name), ".conf") {
 		return readElasticMQ(name, data, err) // err may be returned if the file is not ElasticMQ's either
 	}
+	if err == nil && d.ofRabbitMQ {
+		d.noteSkipped()
+	}
 	return d, err
 }
 
@@ -29,11 +33,14 @@ func ReadWithin(name string, data []byte, limits Limits) (*Document, error) {
 	r.limits = limits
 	// The memory is estimated before parsing, because the parser has no limit of its own.
 	if text, ok := decode(&r.mistakes, data); ok && r.take(textCopies*len(text)+valueBytes*countValues(text)) {
-		read := readYAML
-		if isRabbitMQ(text) {
-			read = readRabbitMQ
+		switch line := textfile.InvalidLine(text); {
+		case line > 0:
+			r.atLine(line, notUTF8)
+		case isRabbitMQ(text):
+			readRabbitMQ(r, text, d)
+		default:
+			readYAML(r, text, d)
 		}
-		read(r, text, d)
 		check(&r.mistakes, d)
 	}
 	if err := r.err(name, client.ErrInvalid); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
 	"github.com/ferrymq/ferrymq/internal/admin/guard"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -63,30 +64,24 @@ func planUserUpdates(ctx context.Context, p *plan, have *client.Access, existing
 	for _, u := range added { // a new user may be the next administrator, which needs a password
 		have.Extras.SetPassword(access.Password{Login: u.Login, User: u.Name}) // only its existence is checked
 	}
-	// keepRoutes says that the cluster can keep bindings, alternates and dead-letter exchanges working when their
-	// owner loses a right.
-	keepRoutes, err := guard.KeepsRoutes(ctx, p.conn)
-	if err != nil {
-		return err
-	}
 	updates := p.userUpdates(have, existing)
 	// Every change has store as its step. The first call makes all updates, and the others get its result.
-	store := sync.OnceValue(func() error { return p.storeUsers(ctx, keepRoutes, updates) })
+	store := sync.OnceValue(func() error { return p.storeUsers(ctx, updates) })
 	for i := range updates {
 		u := &updates[i]
 		s, old := subject{Position{Line: u.Line}, kindUser, u.Name}, *have.User(u.Name)
-		switch err := p.setRights(ctx, &have.Document, &have.Extras, keepRoutes, *u); {
+		switch err := p.setRights(ctx, &have.Document, &have.Extras, *u); {
 		case err == nil:
 		case !errors.Is(err, client.ErrInUse) && !errors.Is(err, client.ErrInvalid): // a failure, and no refusal of the update
 			return err
 		case p.want.edits == nil: // a person applies the file, and can use force
-			p.add(s, "", "%s", plainError.Replace(err.Error())) // a mistake; "": of the whole entry, not of one key
+			p.add(s, "", "%s", errtext.Line(err)) // a mistake; "": of the whole entry, not of one key
 		default:
 			// A node applies the file at its start. It still changes the password, and tries the rights at its next
 			// start.
 			u.rights = false
 			p.want.edits.holdBack(userKey(kindUser, u.Login))
-			p.note(s, "", "its tags and permissions are not applied: %s", plainError.Replace(err.Error()))
+			p.note(s, "", "its tags and permissions are not applied: %s", errtext.Line(err))
 		}
 		if u.rights && u.Narrower { // the result counts the users that get fewer rights than in RabbitMQ
 			p.narrower++
@@ -173,7 +168,7 @@ func describeAccount(a *access.Account) []difference {
 
 // setRights gives users their new rights in d and x. After an error, both are unchanged. It returns
 // client.ErrInUse if the change needs force.
-func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extras, keepRoutes bool, updates ...userUpdate) error {
+func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extras, updates ...userUpdate) error {
 	next, scoped := access.Document{Users: slices.Clone(d.Users)}, x.Clone() // copies of d and x
 	for _, u := range updates {
 		if old := next.User(u.Name); old == nil {
@@ -194,7 +189,7 @@ func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extr
 			harm = "it is the last administrator\n"
 		}
 		// stops names the subscriptions and the like that would stop. unchecked says what could not be checked.
-		stops, unchecked, err := guard.Stops(ctx, p.conn, d.Encode(), &next, keepRoutes)
+		stops, unchecked, err := guard.Stops(ctx, p.conn, d.Encode(), &next, true)
 		if err != nil {
 			return err
 		}
@@ -207,7 +202,7 @@ func (p *plan) setRights(ctx context.Context, d *access.Document, x *access.Extr
 }
 
 // storeUsers makes all updates in one operation.
-func (p *plan) storeUsers(ctx context.Context, keepRoutes bool, updates []userUpdate) error {
+func (p *plan) storeUsers(ctx context.Context, updates []userUpdate) error {
 	var passwords []access.Password
 	// Hashing is slow, so it is done before the operation, which has a time limit.
 	for _, u := range updates {
@@ -220,18 +215,14 @@ func (p *plan) storeUsers(ctx context.Context, keepRoutes bool, updates []userUp
 			passwords = append(passwords, password)
 		}
 	}
-	changeExtras := p.conn.ChangeExtras
-	if keepRoutes {
-		changeExtras = p.conn.ChangeExtrasKeepingRoutes
-	}
-	_, err := changeExtras(ctx, func(d *access.Document, x *access.Extras) error {
+	_, err := p.conn.Internal().ChangeExtrasKeepingRoutes(ctx, func(d *access.Document, x *access.Extras) error {
 		for _, password := range passwords {
 			if old := x.Password(password.Login); old != nil {
 				password.Scope = old.Scope // setRights changes it, but only if the rights are updated too
 			}
 			x.SetPassword(password)
 		}
-		return p.setRights(ctx, d, x, keepRoutes, updates...)
+		return p.setRights(ctx, d, x, updates...)
 	})
 	return err
 }

@@ -36,14 +36,25 @@ func permissionEntry(v vhost.Name, configure, write, read string) string {
 // imported returns the user u of a file with these lists, or nil, and the notes.
 func imported(t *testing.T, users, permissions, more string) (*access.User, string) {
 	t.Helper()
-	return importedAt(t, access.VersionDefaultVhost, users, permissions, more)
+	return importedBy(t, (*definitions.Document).AddUsers, users, permissions, more)
 }
 
-func importedAt(t *testing.T, version int, users, permissions, more string) (*access.User, string) {
+// importedWhole is like imported for a file in which the parts of rights do not fit.
+func importedWhole(t *testing.T, users, permissions, more string) (*access.User, string) {
+	t.Helper()
+	return importedBy(t, (*definitions.Document).AddUsersWithWholeRights, users, permissions, more)
+}
+
+// importers has both ways in which a user gets its rights.
+var importers = []func(t *testing.T, users, permissions, more string) (*access.User, string){imported, importedWhole}
+
+type addUsers func(*definitions.Document, *access.Document, *access.Extras) (added, notes []string, err error)
+
+func importedBy(t *testing.T, add addUsers, users, permissions, more string) (*access.User, string) {
 	t.Helper()
 	var to access.Document
-	_, notes, err := readExport(t, `{"rabbit_version":"4.1.0","users":[`+users+`],"permissions":[`+permissions+`]`+more+`}`).
-		ForMachineVersion(version).AddUsers(&to, &access.Extras{})
+	d := readExport(t, `{"rabbit_version":"4.1.0","users":[`+users+`],"permissions":[`+permissions+`]`+more+`}`)
+	_, notes, err := add(d, &to, &access.Extras{})
 	require.NoError(t, err)
 	return to.User("u"), strings.Join(notes, "\n")
 }
@@ -60,7 +71,7 @@ func TestPermissionsBecomePatterns(t *testing.T) {
 		{`^vhost\..*`, "", true}, {`^a_b\.`, "", true}, {"^(?!secret).*", "", true}, {"*", "", true},
 		{`^amq\.default$`, "", true}, {"^" + strings.Repeat("[ab]", 99), "", true},
 	} {
-		u, notes := imported(t, userEntry("u", ""), permissionEntry("/", c.expression, c.expression, c.expression), "")
+		u, notes := importedWhole(t, userEntry("u", ""), permissionEntry("/", c.expression, c.expression, c.expression), "")
 		assert.Equal(t, c.want, strings.Join(u.Consume, " "), c.expression)
 		assert.Equal(t, u.Consume, u.Manage, c.expression)
 		if !strings.Contains(c.expression, "gen") { // it has no exchange through which to fill them
@@ -70,16 +81,16 @@ func TestPermissionsBecomePatterns(t *testing.T) {
 	}
 }
 
-func TestPrefixesBecomePatternsFromVersion5(t *testing.T) {
+func TestPrefixesBecomePatternsWithPartsOfRights(t *testing.T) {
 	for _, c := range []struct{ expression, want, note string }{
 		{"^app-.*", "app- app-**", "^$"}, {"^app-.+$", "app-**", "^$"}, {`^a\.`, "a.>", "^$"},
 		{`^a_b\.`, "a_b.**", "with _"}, {"app", "app app**", "fewer"}, {"^a:.*", "", "fewer"}, {`^vhost\.s.*`, "", "fewer"},
 	} {
-		u, notes := importedAt(t, access.VersionParts, userEntry("u", ""), permissionEntry("/", "", "", c.expression), "")
+		u, notes := imported(t, userEntry("u", ""), permissionEntry("/", "", "", c.expression), "")
 		assert.Equal(t, c.want, strings.Join(u.Consume, " "), c.expression)
 		assert.Regexp(t, c.note, notes, c.expression)
 	}
-	u, _ := importedAt(t, access.VersionParts, userEntry("u", ""), permissionEntry("/", "", "^w[a-p][a-p]$", "^r[a-p][a-p]$"), "")
+	u, _ := imported(t, userEntry("u", ""), permissionEntry("/", "", "^w[a-p][a-p]$", "^r[a-p][a-p]$"), "")
 	assert.Len(t, u.Consume, access.MaxPatterns, "only whole rights fit")
 }
 
@@ -95,7 +106,7 @@ func TestApplyCountsTheUsersWithFewerRights(t *testing.T) {
 }
 
 func TestAPublisherGetsItsExchangesButNoQueue(t *testing.T) {
-	u, notes := imported(t, userEntry("u", ""), permissionEntry("/", `^a\.`, `^a\.`, ""), `,"queues":[{"name":"a.q"},{"name":"a.both"},{"name":"a.bound"}],
+	u, notes := importedWhole(t, userEntry("u", ""), permissionEntry("/", `^a\.`, `^a\.`, ""), `,"queues":[{"name":"a.q"},{"name":"a.both"},{"name":"a.bound"}],
 		"exchanges":[{"name":"a.x","type":"topic"},{"name":"a.both","type":"topic"},{"name":"a.bound","type":"topic"},{"name":"b","type":"topic"}],
 		"bindings":[{"source":"a.bound","destination":"a.bound","destination_type":"queue"}]`)
 	assert.Equal(t, &access.User{Name: "u", Manage: []string{"a.x"}, Publish: []string{"a.bound", "a.x"}}, u)
@@ -149,12 +160,12 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 		}
 		configure, write, read := matcher(expressions[0]), matcher(expressions[1]), matcher(expressions[2])
 		entry := permissionEntry(home, expressions[0], expressions[1], expressions[2])
-		u, _ := imported(t, userEntry("u", `,"tags":"administrator,monitoring"`), entry, fmt.Sprintf(`,"vhosts":[{"name":"other"}],"queues":[{"vhost":%q,"name":"a.b"}],
+		u, _ := importedWhole(t, userEntry("u", `,"tags":"administrator,monitoring"`), entry, fmt.Sprintf(`,"vhosts":[{"name":"other"}],"queues":[{"vhost":%q,"name":"a.b"}],
 			"exchanges":[{"vhost":%[1]q,"name":"a.a","type":"topic"},{"vhost":%[1]q,"name":"a.b","type":"topic"}]`, home))
 		require.NotNil(t, u, entry)
 
 		// With the parts of rights, each needs exactly RabbitMQ's permission.
-		exact, _ := importedAt(t, access.VersionParts, userEntry("u", ""), entry, "")
+		exact, _ := imported(t, userEntry("u", ""), entry, "")
 		require.NotNil(t, exact.RabbitMQ, entry)
 		for verb, allows := range map[access.Verb]func(string) bool{
 			access.Declare: configure, access.ToExchange: write, access.Bind: write, access.Consume: read, access.Purge: read,
@@ -230,8 +241,10 @@ func TestOnlyAnAdministratorWithAllPermissionsBecomesAdmin(t *testing.T) {
 		{`"tags":"administrator"`, permissionEntry("/", ".*", ".*", ""), "", false},
 		{`"tags":"administrator"`, all, `,"vhosts":[{"name":"shop"}]`, false},
 	} {
-		u, _ := imported(t, userEntry("u", ","+c.tags), c.permissions, c.more)
-		assert.Equal(t, c.want, u.Admin, "%+v", c)
+		for _, read := range importers {
+			u, _ := read(t, userEntry("u", ","+c.tags), c.permissions, c.more)
+			assert.Equal(t, c.want, u.Admin, "%+v", c)
+		}
 	}
 }
 
@@ -249,14 +262,18 @@ func TestAUserThatCannotBeImportedSafelyIsLeftOut(t *testing.T) {
 		{`{"name":"u","password_hash":""}`, all, "", "no password"},
 		{"", all, "", "only its permissions"},
 	} {
-		u, notes := imported(t, c.users, c.permissions, c.more)
-		assert.Nil(t, u, c.want)
-		assert.Regexp(t, `(?i)left out .*`+c.want+`.*: user "u"`, notes)
-		assert.NotContains(t, notes, secret)
-		assert.NotContains(t, notes, secretHash)
+		for _, read := range importers {
+			u, notes := read(t, c.users, c.permissions, c.more)
+			assert.Nil(t, u, c.want)
+			assert.Regexp(t, `(?i)left out .*`+c.want+`.*: user "u"`, notes)
+			assert.NotContains(t, notes, secret)
+			assert.NotContains(t, notes, secretHash)
+		}
 	}
-	u, _ := imported(t, plain, all, fmt.Sprintf(topic, ".*"))
-	assert.NotNil(t, u, "this topic permission forbids nothing")
+	for _, read := range importers {
+		u, _ := read(t, plain, all, fmt.Sprintf(topic, ".*"))
+		assert.NotNil(t, u, "this topic permission forbids nothing")
+	}
 }
 
 func TestAMistakeRepeatsNothingOfAPassword(t *testing.T) {
@@ -310,8 +327,10 @@ func TestGuestCountsAsAUserOnlyWithItsOwnPassword(t *testing.T) {
 }
 
 func TestAUserWithoutConnectionsGetsNoRights(t *testing.T) {
-	u, notes := imported(t, userEntry("u", `,"tags":"administrator","limits":{"max-connections":0}`), permissionEntry("/", ".*", ".*", ".*"), "")
-	require.NotNil(t, u)
-	assert.False(t, u.Admin || len(u.Publish)+len(u.Consume)+len(u.Manage)+len(u.Look) > 0 || u.HasPermissionFor("orders"), "%+v", u)
-	assert.Contains(t, notes, "no rights, because max-connections is 0")
+	for _, read := range importers {
+		u, notes := read(t, userEntry("u", `,"tags":"administrator","limits":{"max-connections":0}`), permissionEntry("/", ".*", ".*", ".*"), "")
+		require.NotNil(t, u)
+		assert.False(t, u.Admin || len(u.Publish)+len(u.Consume)+len(u.Manage)+len(u.Look) > 0 || u.HasPermissionFor("orders"), "%+v", u)
+		assert.Contains(t, notes, "no rights, because max-connections is 0")
+	}
 }

@@ -27,7 +27,7 @@ func Write(w io.Writer, d *Document) error {
 		}
 		parts = append(parts, b.Bytes())
 	}
-	if len(d.Shards)+len(d.Queues)+len(d.Topics)+len(d.Exchanges)+len(d.Bindings)+len(d.Schedules) == 0 {
+	if len(d.Shards)+len(d.Queues)+len(d.Topics)+len(d.Exchanges)+len(d.Bindings)+len(d.Schedules)+len(d.Histories) == 0 {
 		parts = append(parts, []byte("queues: []\n")) // an empty file would look like a failed export
 	}
 	_, err := w.Write(bytes.Join(parts, []byte("\n")))

@@ -56,6 +56,7 @@ const (
 	Reserved = "reserved"
 	Shipped  = "shipped"
 	Refunded = "refunded" // instead of reserved and shipped
+	Rewarded = "rewarded" // at any time after created, once the service loyalty runs
 )
 
 // entry returns a message for the ledger. It has no group: the ledger is in the

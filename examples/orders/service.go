@@ -30,6 +30,7 @@ var services = map[string]func(*service) error{
 	"inventory": (*service).inventory,
 	"shipping":  (*service).shipping,
 	"notify":    (*service).notify,
+	"loyalty":   (*service).loyalty,
 }
 
 // Concurrency is how many messages a consumer handles at the same time.

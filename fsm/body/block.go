@@ -97,7 +97,7 @@ func (b *block) get(index uint64, position uint32) (Ref, error) {
 	if i < 0 {
 		return Ref{}, fmt.Errorf("get %d-%d: %w", index, position, ErrMissing)
 	}
-	return Ref{data: b.bytes(b.slots[i])}, nil
+	return Ref{data: b.bytes(b.slots[i]), block: uint32(len(b.data))}, nil
 }
 
 func (b *block) bytes(s slot) []byte {

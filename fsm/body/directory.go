@@ -1,9 +1,11 @@
 package body
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"math"
 	"sort"
 )
@@ -122,9 +124,15 @@ func (d *directory) attributesAt(e entry) []byte {
 // directoryWriter makes a directory.
 type directoryWriter struct {
 	directory
-	end  cursor            // behind the last record that was added
-	seen map[string]uint32 // attributes to their offset
+	end cursor // behind the last record that was added
+	// seen is a hash table of the offsets in attributes, plus 1. It is at most half full. A map would take ten times
+	// the memory, and in a history each of a million records may have its own group.
+	seen []uint32
+	sets int
 }
+
+// newDirectoryWriter returns a writer for a file, whose first record follows its head.
+func newDirectoryWriter() directoryWriter { return directoryWriter{end: cursor{end: segmentHead}} }
 
 // add appends a record. IDs must ascend.
 func (w *directoryWriter) add(index uint64, position uint32, length int, attributes []byte) {
@@ -150,17 +158,42 @@ func (w *directoryWriter) add(index uint64, position uint32, length int, attribu
 
 // offsetOf returns where a set of attributes is in directory.attributes. It adds the set if it is new.
 func (w *directoryWriter) offsetOf(attributes []byte) uint32 {
-	at, ok := w.seen[string(attributes)]
-	if !ok {
-		if w.seen == nil {
-			w.seen = map[string]uint32{}
-		}
-		at = uint32(len(w.attributes))
-		w.seen[string(attributes)] = at
+	if 2*w.sets >= len(w.seen) {
+		w.growSeen()
+	}
+	slot := w.slotOf(attributes)
+	if *slot == 0 {
+		*slot = uint32(len(w.attributes)) + 1
+		w.sets++
 		w.attributes = binary.AppendUvarint(w.attributes, uint64(len(attributes)))
 		w.attributes = append(w.attributes, attributes...)
 	}
-	return at
+	return *slot - 1
+}
+
+// seenSeed decides only the order of directoryWriter.seen, and nothing in a file.
+var seenSeed = maphash.MakeSeed()
+
+// slotOf returns the slot of seen that has a set of attributes, or the empty one that would get it.
+func (w *directoryWriter) slotOf(attributes []byte) *uint32 {
+	mask := uint64(len(w.seen) - 1)
+	for i := maphash.Bytes(seenSeed, attributes); ; i++ {
+		slot := &w.seen[i&mask]
+		if *slot == 0 || bytes.Equal(w.attributesAt(entry{attributes: *slot}), attributes) {
+			return slot
+		}
+	}
+}
+
+// growSeen doubles seen, whose length is a power of two.
+func (w *directoryWriter) growSeen() {
+	old := w.seen
+	w.seen = make([]uint32, max(16, 2*len(old)))
+	for _, at := range old {
+		if at != 0 {
+			*w.slotOf(w.attributesAt(entry{attributes: at})) = at
+		}
+	}
 }
 
 var errDirectory = errors.New("invalid directory")

@@ -122,6 +122,12 @@ func (r *pieces) Read(p []byte) (n int, _ error) {
 // node's disk. The directory comes from memory, each record is verified, and damaged records come from
 // other nodes.
 func (g *Segment) Reader() io.Reader {
+	return g.reader(func() *stored { return allLive(g) }, func() *Segment { return g })
+}
+
+// reader returns a reader of a file that has the live records of from, and the tail of as. It calls both only
+// when it needs them.
+func (g *Segment) reader(from func() *stored, as func() *Segment) io.Reader {
 	var s *scan // made with the first read, because a transfer has the readers of all files
 	var sum [sumBytes]byte
 	var two [2][]byte // checksum and record; used again for each record
@@ -131,14 +137,13 @@ func (g *Segment) Reader() io.Reader {
 		case g.standIn != nil: // the file's directory is lost, so its bytes cannot be reproduced
 			return nil, fmt.Errorf("copy of a file that is not repaired yet: %w", g.Damage())
 		case s == nil:
-			// The copy needs every record, also those of removed bodies.
-			s = newScan([]*stored{allLive(g)}, 0, AllEntries)
+			s = newScan([]*stored{from()}, 0, AllEntries)
 			return [][]byte{appendHead(nil, g.magic)}, nil
 		}
 		e, ok := s.next()
 		if !ok {
 			s = &scan{} // frees the buffers of the scan
-			return [][]byte{g.data, g.attributes, g.foot}, io.EOF
+			return as().tail(), io.EOF
 		}
 		data, err := s.load(&e)
 		if err != nil {

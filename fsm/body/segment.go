@@ -24,8 +24,8 @@ import (
 //	foot: | directory length u32 | attributes length u32 | records u32 | CRC64 u64 | CRC32C u32 |
 //
 // Each record has its own checksum, so damage costs only that record. The CRC64 is that of all these
-// checksums. The last checksum covers the directory, the attributes and the rest of the foot. Opening a
-// segment reads only the head and the tail, which is everything behind the records.
+// checksums, except in an extract (live.go). The last checksum covers the directory, the attributes and the rest
+// of the foot. Opening a segment reads only the head and the tail, which is everything behind the records.
 const (
 	segmentMagic  = "FERRYMSG"
 	segmentFormat = 1
@@ -91,9 +91,8 @@ const writeBuffer = 256 << 10
 var writeBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, writeBuffer) }}
 
 func newSegmentWriter(w io.Writer, magic string) (*segmentWriter, error) {
-	s := &segmentWriter{w: writeBuffers.Get().(*bufio.Writer), magic: magic}
+	s := &segmentWriter{w: writeBuffers.Get().(*bufio.Writer), magic: magic, directory: newDirectoryWriter()}
 	s.w.Reset(w)
-	s.directory.end.end = segmentHead // the file offset of the first record
 	_, err := s.w.Write(appendHead(nil, magic))
 	return s, err
 }
@@ -169,28 +168,37 @@ func (s *segmentWriter) writeSummed(index uint64, position uint32, data, attribu
 // afterwards.
 func (s *segmentWriter) finish() (*Segment, error) {
 	d := &s.directory
-	foot := make([]byte, 0, segmentFoot)
-	for _, n := range [...]int{len(d.data), len(d.attributes), int(d.count)} {
-		if uint64(n) > math.MaxUint32 {
-			return nil, fmt.Errorf("%w: directory of %d bytes", ErrSegment, n)
-		}
-		foot = binary.BigEndian.AppendUint32(foot, uint32(n))
+	if n := max(len(d.data), len(d.attributes)); uint64(n) > math.MaxUint32 {
+		return nil, fmt.Errorf("%w: directory of %d bytes", ErrSegment, n)
 	}
-	foot = binary.BigEndian.AppendUint64(foot, s.sums)
-	foot = binary.BigEndian.AppendUint32(foot, directorySum(d.data, d.attributes, foot))
-	for _, b := range [...][]byte{d.data, d.attributes, foot} {
+	g := d.segment(s.magic, s.sums)
+	for _, b := range g.tail() {
 		if _, err := s.w.Write(b); err != nil {
 			return nil, err
 		}
 	}
-	// d.end.end is the file offset behind the last record.
-	g := &Segment{magic: s.magic, size: int64(d.end.end) + int64(len(d.data)+len(d.attributes)+len(foot))}
-	g.setDirectory(d.directory, foot)
 	err := s.w.Flush()
 	s.w.Reset(nil) // so that the pool does not keep the file
 	writeBuffers.Put(s.w)
 	return g, err
 }
+
+// segment returns the segment that has the directory, without its file. sums is the CRC64 in its foot.
+func (d *directoryWriter) segment(magic string, sums uint64) *Segment {
+	foot := make([]byte, 0, segmentFoot)
+	for _, n := range [...]int{len(d.data), len(d.attributes), int(d.count)} {
+		foot = binary.BigEndian.AppendUint32(foot, uint32(n))
+	}
+	foot = binary.BigEndian.AppendUint64(foot, sums)
+	foot = binary.BigEndian.AppendUint32(foot, directorySum(d.data, d.attributes, foot))
+	// d.end.end is the file offset behind the last record.
+	g := &Segment{magic: magic, size: int64(d.end.end) + int64(len(d.data)+len(d.attributes)+len(foot))}
+	g.setDirectory(d.directory, foot)
+	return g
+}
+
+// tail returns the bytes of the file behind the records.
+func (g *Segment) tail() [][]byte { return [][]byte{g.data, g.attributes, g.foot} }
 
 // directorySum returns the last checksum of the file. foot is the foot before it.
 func directorySum(data, attributes, foot []byte) uint32 {

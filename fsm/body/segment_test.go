@@ -376,3 +376,68 @@ func TestNameFollowsFromTheContent(t *testing.T) {
 		names[segments[0].Name()] = text
 	}
 }
+
+func TestLiveFilesHaveExactlyTheLiveBodies(t *testing.T) {
+	b := newBodies(t, 1)
+	for range 5 {
+		for range 60 {
+			b.add()
+		}
+		v := b.store.View()
+		from, until, _ := v.Unstored(0, 0, SegmentMax)
+		b.save(v, from, until)
+	}
+	b.change()
+	v := b.store.View()
+	segments, contents := v.LiveFiles()
+	var copies MemoryFiles
+	var got, want []ID
+	for i, g := range segments {
+		b.must(Copy(&copies, contents[i], g.Name(), g.Size()))
+		opened, err := OpenSegment(&copies, g.Name())
+		b.must(err)
+		opened.Check(func(id ID, _ int, err error) bool {
+			b.must(err)
+			got = append(got, id)
+			return true
+		})
+	}
+	s := v.scan(0, AllEntries)
+	for e, ok := s.next(); ok; e, ok = s.next() {
+		want = append(want, e.id())
+	}
+	if len(want) == 0 || !slices.Equal(got, want) {
+		t.Errorf("the files have %d bodies, want %d", len(got), len(want))
+	}
+
+	// The records come from the store's files while they are read, so there is no copy of them anywhere.
+	_, contents = v.LiveFiles()
+	names, _ := b.files.Names()
+	for _, name := range names {
+		b.files.Change(name, func(content []byte) []byte { return make([]byte, len(content)) })
+	}
+	if _, err := io.ReadAll(io.MultiReader(contents...)); !errors.Is(err, ErrSegment) {
+		t.Errorf("reading damaged files: %v", err)
+	}
+}
+
+func TestADirectoryHasEachSetOfAttributesOnce(t *testing.T) {
+	const sets = 5000
+	w := newDirectoryWriter()
+	setOf := func(i int) []byte { return fmt.Append(nil, "group-", i%sets) }
+	size := 0
+	for i := range 2 * sets {
+		w.add(1, uint32(i), 10, setOf(i))
+		if i < sets {
+			size += 1 + len(setOf(i))
+		}
+	}
+	if len(w.attributes) != size || len(w.seen) > 4*sets {
+		t.Fatalf("%d bytes of attributes in place of %d, and %d slots", len(w.attributes), size, len(w.seen))
+	}
+	for i := range 2 * sets {
+		if e, _, _ := w.find(1, uint32(i)); !bytes.Equal(w.attributesAt(e), setOf(i)) {
+			t.Fatalf("record %d has the attributes %q", i, w.attributesAt(e))
+		}
+	}
+}

@@ -18,6 +18,7 @@ type Ref struct {
 	segment *Segment // nil: it is in memory
 	offset  uint64   // in the segment's file
 	length  uint32   // of the record in the file; 0 if it is in memory
+	block   uint32   // size of the slice that data is a part of
 }
 
 // Len returns the number of bytes; only one of data and length is set. It is an estimate while the file of
@@ -26,6 +27,15 @@ func (r Ref) Len() int { return len(r.data) + int(r.length) }
 
 // InMemory returns the number of bytes that the reference keeps in memory.
 func (r Ref) InMemory() int { return len(r.data) }
+
+// Pins returns the most memory that the loaded record keeps from being freed: its log entry, or a part of its file
+// that was read ahead.
+func (r Ref) Pins() int {
+	if r.segment != nil {
+		return max(int(sumBytes+r.length), partBytes)
+	}
+	return int(r.block)
+}
 
 // InFile reports whether Load has to read a file.
 func (r Ref) InFile() bool { return r.segment != nil }
@@ -54,7 +64,14 @@ func (r Ref) LoadOwn() ([]byte, error) {
 	if r.segment == nil {
 		return r.data, nil
 	}
-	return r.segment.loadOwn(deliveriesAhead, r.offset, r.length) // all Refs share one read-ahead cache
+	if data := r.recent(); data != nil {
+		return data, nil
+	}
+	data, err := r.segment.loadOwn(deliveriesAhead, r.offset, r.length) // all Refs share one read-ahead cache
+	if err == nil {
+		r.remember(data)
+	}
+	return data, err
 }
 
 // View is an immutable copy of the bodies. One goroutine at a time may use it, while the

@@ -450,11 +450,8 @@ func ReadTopicSettings(c *wire.Cursor, v Version, s *api.TopicSettings) {
 // may differ when a client repeats the same operation: the connection, the epoch, which answers the
 // client has, how long it still waits for one, and what the leader adds.
 func Contents(content []byte) uint32 {
-	// The node adds DedupIDs, which are the last bytes of an amend.
-	if Kind(content[0]) == KindAmend {
-		if x, err := Decode(content); err == nil {
-			content = content[:len(content)-len(x.(*Amend).DedupIDs)]
-		}
+	if k := Kind(content[0]); k == KindAmend || k == KindConsume {
+		content = withoutAdditions(content)
 	}
 	c := wire.NewCursor(content[1:])
 	connected := len(c.Bytes()) > len(api.SessionID{}) // the session comes with a connection number
@@ -489,6 +486,27 @@ func Contents(content []byte) uint32 {
 		}
 	}
 	return max(1, crc32.Update(sum, castagnoli, content[from:]))
+}
+
+// withoutAdditions returns an Amend or Consume without the fields that only its repeat may have.
+func withoutAdditions(content []byte) []byte {
+	c, err := Decode(content)
+	if err != nil {
+		return content
+	}
+	switch x := c.(type) {
+	case *Amend: // a node adds both fields
+		if len(x.Priorities) == 0 {
+			return content[:len(content)-len(x.DedupIDs)] // they are the last bytes
+		}
+		x.DedupIDs, x.Priorities = nil, nil
+	case *Consume: // a node leaves both fields out until it knows of version 11
+		if x.Priority == 0 && !x.Grows {
+			return content
+		}
+		x.Priority, x.Grows = 0, false
+	}
+	return codec{out: []byte{content[0]}}.run(c).out
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

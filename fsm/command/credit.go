@@ -14,6 +14,9 @@ const VersionStreams Version = 3
 // cancelled consumer uses only as much of its session's credit as it holds.
 func (v Version) ChangesCredit() bool { return v >= VersionStreams }
 
+// AllowsNoCredit reports whether a consumer can have a credit of zero: see api.NoCredit.
+func (v Version) AllowsNoCredit() bool { return v >= VersionAMQP10 }
+
 // AllowsSoleConsumers reports whether a consumer can lock all others out of its queue.
 func (v Version) AllowsSoleConsumers() bool { return v >= VersionStreams }
 

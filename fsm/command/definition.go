@@ -42,7 +42,7 @@ func (x *QueueCreate) fields(f *codec) {
 	// The dead-letter route is one of the options, so there is no PolicyOwner without them. A reader has read the
 	// options by now.
 	if !x.Options.IsZero() {
-		f.policyOwner(&x.PolicyOwner)
+		f.lastText(&x.PolicyOwner)
 	}
 }
 

@@ -18,6 +18,21 @@ const VersionHash Version = 5
 // VersionSNS is the first version with ExchangeRelabel, api.CauseIDReused and the query for the keys of an exchange.
 const VersionSNS Version = 10
 
+// VersionLargeTopics is the first version in which SNS's topics and subscriptions have the limits of package snstopic.
+const VersionLargeTopics Version = 11
+
+// VersionMarks is the first version with routed.Mark, in which a topic of SNS takes no other messages.
+const VersionMarks Version = 11
+
+// VersionDeliveryTime is the first version in which AMQP's header x-opt-delivery-time delays a routed message.
+const VersionDeliveryTime Version = 11
+
+// VersionSubscriptions is the first version in which Bind and Unbind can have a condition.
+const VersionSubscriptions Version = 11
+
+// KeepsSubscriptions reports whether a subscription of SNS can precede and outlive its queue.
+func (v Version) KeepsSubscriptions() bool { return v >= VersionSubscriptions }
+
 // ExchangeCreate makes an exchange unless it exists.
 type ExchangeCreate struct {
 	OpHeader
@@ -45,7 +60,7 @@ func (x *ExchangeCreate) fields(f *codec) {
 		}
 		return
 	}
-	f.policyOwner(&x.PolicyOwner) // without hash fields, it is written only if it is set
+	f.lastText(&x.PolicyOwner) // without hash fields, it is written only if it is set
 }
 
 // ExchangeDelete deletes an exchange and the bindings from and to it.
@@ -84,24 +99,28 @@ func (x *ExchangeRelabel) fields(f *codec) {
 type Bind struct {
 	OpHeader
 	Binding api.Binding
+	If      string // see transport.Bind
 }
 
 func (*Bind) Kind() Kind { return KindBind }
 func (x *Bind) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.binding(&x.Binding)
+	f.lastText(&x.If)
 }
 
 // Unbind removes a binding if it exists.
 type Unbind struct {
 	OpHeader
 	Binding api.Binding
+	If      string // see transport.Bind
 }
 
 func (*Unbind) Kind() Kind { return KindUnbind }
 func (x *Unbind) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.binding(&x.Binding)
+	f.lastText(&x.If)
 }
 
 // exchange lists the fields that every exchange has. Commands and snapshots add the hash fields in different ways.

@@ -50,12 +50,14 @@ type Consume struct {
 	OpHeader
 	Consumer       uint32 // a number that the client chooses, unique in its session
 	Queue          string
-	CreditMessages uint32 // how many unsettled messages it may hold; 0: the default
+	CreditMessages uint32 // how many unsettled messages it may hold; 0: the default; api.NoCredit: none
 	CreditBytes    uint32 // the same in bytes
 	Concurrency    uint32 // how many messages the client works on at once; its other deliveries are only prefetched
 	NoAck          bool   // its deliveries are not settled, and Credit frees their credit
 	LeaseMillis    uint32 // 0: the setting of the queue
 	Sole           bool   // it locks all other consumers out of the queue; since version 3
+	Priority       int64  // consumers with a higher one are served first; since version 11
+	Grows          bool   // its client raises the credit when it is used up; since version 11
 }
 
 func (*Consume) Kind() Kind { return KindConsume }
@@ -68,8 +70,14 @@ func (x *Consume) fields(f *codec) {
 	f.uint32(&x.Concurrency)
 	f.bool(&x.NoAck)
 	f.uint32(&x.LeaseMillis)
-	if x.Sole || (f.reads && f.in.Left() > 0) {
+	if x.Sole || x.Priority != 0 || x.Grows || (f.reads && f.in.Left() > 0) {
 		f.bool(&x.Sole)
+	}
+	if x.Priority != 0 || x.Grows || (f.reads && f.in.Left() > 0) {
+		f.int(&x.Priority)
+	}
+	if x.Grows || (f.reads && f.in.Left() > 0) {
+		f.bool(&x.Grows)
 	}
 }
 
@@ -145,6 +153,7 @@ type Commit struct {
 	OpHeader
 	Settles   []api.SettleItem
 	Publishes []CommitPublish
+	Replay    *api.ReplayStep // since version 11; it is there only if it is set
 }
 
 // CommitPublish has the messages of a Commit for one queue or topic, as in Publish.
@@ -158,6 +167,12 @@ func (*Commit) Kind() Kind { return KindCommit }
 func (x *Commit) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.settles(&x.Settles)
+	if f.extended(x.Replay != nil) {
+		if f.reads {
+			x.Replay = new(api.ReplayStep)
+		}
+		f.replayStep(x.Replay)
+	}
 	for i := range resize(f, &x.Publishes, 3) { // each of the 3 fields takes at least a byte
 		p := &x.Publishes[i]
 		f.text(&p.Queue)

@@ -25,6 +25,9 @@ type Amend struct {
 	// jobs. That queue needs their deduplication IDs, and the state machine cannot read them from records
 	// in files (fsm.View.RecordsToIdentify). The client does not send it.
 	DedupIDs []byte
+	// Priorities is set in the same way if AmendMove brings messages into a queue with priorities above 31. It has
+	// one for each item (fsm.View.RecordsToRank). Since version 11.
+	Priorities []byte
 }
 
 func (*Amend) Kind() Kind { return KindAmend }
@@ -41,6 +44,9 @@ func (x *Amend) fields(f *codec) {
 	f.text(&x.To)
 	f.int(&x.AtMillis)
 	f.bool(&x.Reset)
+	if f.extended(len(x.Priorities) > 0) {
+		f.binary(&x.Priorities)
+	}
 	for i := range resize(f, &x.Items, 3) { // each of the 3 fields takes at least a byte
 		it := &x.Items[i]
 		// Place is the message's sequence number in the queue. Index and Position are its ID.

@@ -20,7 +20,7 @@ func LabelBytes(labels []api.Label) int {
 // Create adds an exchange for which Get returns nil. The store keeps the labels, which must be ordered
 // by name.
 func (s *Store) Create(name string, e api.Exchange) {
-	s.exchanges.Set(name, &Exchange{Name: name, Exchange: e, since: s.nextRevision()})
+	s.exchanges.Set(name, &Exchange{Name: name, Exchange: e, since: s.nextRevision(), changed: s.stamps.next()})
 	s.bytes += LabelBytes(e.Labels)
 }
 
@@ -32,10 +32,16 @@ func (s *Store) Relabel(e *Exchange, labels []api.Label) {
 	s.bytes += LabelBytes(labels) - LabelBytes(e.Labels)
 }
 
-// Bind adds a binding that Find does not find and that would not dangle. Both ends must exist. The
+// Bind adds a binding that Find does not find and that does not await Clear. Its exchanges must exist. The
 // store keeps the arguments. The binding has no owner yet.
-func (s *Store) Bind(b api.Binding) *Binding {
-	added := &Binding{Binding: b}
+func (s *Store) Bind(b api.Binding, made Moment) *Binding {
+	added := &Binding{Binding: b, Made: made}
+	if IsSubscription(&b) {
+		for revision := range s.Revisions(&b) { // a change of its attributes makes no new subscription
+			added.Made = revision.Made
+			break
+		}
+	}
 	s.add(added)
 	return added
 }
@@ -49,6 +55,8 @@ func (s *Store) add(b *Binding) {
 	if !s.isDeleted(sourceOf(&b.Binding)) {
 		source := *s.Get(b.Source)
 		source.Bindings++
+		source.made += b.Made.Index
+		source.changed = s.stamps.next()
 		s.exchanges.Set(source.Name, &source)
 	}
 }
@@ -62,7 +70,7 @@ func (s *Store) index(b *Binding) {
 
 // Unbind removes a binding of the store. If it was the last binding from an auto-delete exchange, Unbind
 // deletes that exchange. A standard exchange, such as amq.topic, always exists, but is stored only while
-// it is the source of a binding.
+// it is the source of a binding or has an alternate.
 func (s *Store) Unbind(b *Binding) {
 	s.bySource.Delete(sourceItem{b.Source, b.Key, b})
 	s.byDestination.Delete(destinationItem{destinationOf(&b.Binding), b})
@@ -72,9 +80,10 @@ func (s *Store) Unbind(b *Binding) {
 	}
 	source := *s.Get(b.Source)
 	source.Bindings--
-	_, standard := api.StandardExchange(source.Name)
+	source.made -= b.Made.Index
+	source.changed = s.stamps.next()
 	switch {
-	case source.Bindings == 0 && standard:
+	case source.isImplicit():
 		s.exchanges.Delete(source.Name)
 	case source.Bindings == 0 && source.AutoDelete:
 		s.Delete(End{source.Name, true}) // true: it is an exchange
@@ -87,11 +96,11 @@ func (s *Store) Unbind(b *Binding) {
 
 // Delete deletes an exchange, or notes that a queue was deleted. Their bindings dangle from now on.
 func (s *Store) Delete(end End) {
-	if end.IsExchange {
-		if e, ok := s.exchanges.Delete(end.Name); ok {
-			s.bytes -= LabelBytes(e.Labels)
-			s.traffic.Delete(e.Name)
-		}
+	if !end.IsExchange {
+		s.sparing.Delete(end.Name)
+	} else if e, ok := s.exchanges.Delete(end.Name); ok {
+		s.bytes -= LabelBytes(e.Labels)
+		s.traffic.Delete(e.Name)
 	}
 	if s.anyBinding(end) != nil { // without bindings, Clear has nothing to do
 		s.deleted.Set(end)
@@ -106,11 +115,16 @@ func (s *Store) Clear(limit int) (steps int) {
 		if !ok {
 			break
 		}
-		if b := s.anyBinding(end); b != nil {
+		if b := s.nextToClear(end); b != nil && s.spares(&b.Binding) {
+			s.spare(b)
+		} else if b != nil {
 			s.Unbind(b)
 		}
-		if s.anyBinding(end) == nil {
+		if s.nextToClear(end) == nil {
 			s.deleted.Delete(end)
+			if !end.IsExchange {
+				s.sparing.Delete(end.Name)
+			}
 		}
 	}
 	return steps
@@ -119,10 +133,13 @@ func (s *Store) Clear(limit int) (steps int) {
 // Clearing reports whether Clear has work.
 func (s *Store) Clearing() bool { return s.deleted.Len() > 0 }
 
-// Dangles reports whether an end of a binding was deleted, and Clear is not done with that end.
-func (s *Store) Dangles(b *api.Binding) bool {
+// AwaitsClear reports whether an end of a binding was deleted, and Clear is not done with that end.
+func (s *Store) AwaitsClear(b *api.Binding) bool {
 	return s.Clearing() && (s.isDeleted(sourceOf(b)) || s.isDeleted(destinationOf(b)))
 }
+
+// Dangles reports whether Clear will remove a binding.
+func (s *Store) Dangles(b *api.Binding) bool { return s.AwaitsClear(b) && !s.spares(b) }
 
 func (s *Store) isDeleted(end End) bool {
 	_, ok := s.deleted.Get(end)

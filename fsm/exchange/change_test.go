@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
@@ -27,7 +28,7 @@ func read(items []byte) (*Store, error) {
 			return nil, err
 		}
 	}
-	return s, s.Check(access.OpenRules(), func(string) bool { return true })
+	return s, s.Check(access.OpenRules(), func(*api.Binding) bool { return true })
 }
 
 func TestClearingInPiecesEndsLikeClearingAtOnce(t *testing.T) {
@@ -42,7 +43,7 @@ func TestClearingInPiecesEndsLikeClearingAtOnce(t *testing.T) {
 			b := api.Binding{Source: name.Draw(t, "source"), Destination: name.Draw(t, "destination"),
 				ToExchange: rapid.Bool().Draw(t, "to an exchange"), Key: name.Draw(t, "key")}
 			if s.Find(b) == nil {
-				s.Bind(b)
+				s.Bind(b, Moment{})
 			}
 		}
 		pinned, before := s.Copy(), itemsOf(s)
@@ -65,12 +66,42 @@ func TestClearingInPiecesEndsLikeClearingAtOnce(t *testing.T) {
 	})
 }
 
+func TestClearPassesEachSubscriptionOnce(t *testing.T) {
+	const topics = 20
+	s := New()
+	for i := range topics {
+		name := fmt.Sprint("t", i)
+		s.Create(name, api.Exchange{})
+		for _, key := range []string{"", snstopic.Key(name, "q"), "z"} {
+			s.Bind(api.Binding{Source: name, Destination: "q", Key: key}, Moment{})
+		}
+	}
+	s.DeleteSparing("q")
+	steps := 0
+	for ; s.Clearing() && steps <= 3*topics; steps += s.Clear(1) {
+		var err error
+		s, err = read(itemsOf(s))
+		require.NoError(t, err)
+		for b := range s.All() {
+			require.Equal(t, IsSubscription(&b.Binding), s.Active(b) && s.Outlived(b), "%+v", b)
+		}
+	}
+	_, left := s.Len()
+	require.Equal(t, []int{3 * topics, topics}, []int{steps, left})
+
+	s.Delete(End{Name: "q"}) // a temporary queue has had the name
+	s.DeleteSparing("q")
+	s.Clear(1000)
+	_, left = s.Len()
+	require.Zero(t, left, "a dangling subscription does not return")
+}
+
 func TestAKeyIsFoundWithoutAllocation(t *testing.T) {
 	s := New()
 	for i := range 1000 {
-		s.Bind(api.Binding{Source: "amq.direct", Destination: fmt.Sprint("q", i), Key: fmt.Sprint("k", i/2)})
+		s.Bind(api.Binding{Source: "amq.direct", Destination: fmt.Sprint("q", i), Key: fmt.Sprint("k", i/2)}, Moment{})
 	}
-	s.Bind(api.Binding{Source: "amq.fanout", Destination: "other", Key: "k99"})
+	s.Bind(api.Binding{Source: "amq.fanout", Destination: "other", Key: "k99"}, Moment{})
 	found := make([]string, 0, 2)
 	find := func() {
 		found = found[:0]
@@ -99,8 +130,8 @@ func TestVhostsThatComeAndGoLeaveABoundedNumberOfCounters(t *testing.T) {
 func FuzzReadItem(f *testing.F) {
 	s := New()
 	s.Create("x", api.Exchange{Type: api.ExchangeHeaders, Alternate: "y", Labels: []api.Label{{Name: "n", Value: "v"}}})
-	s.Bind(api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")})
-	s.Bind(api.Binding{Source: "amq.topic", Destination: "x", ToExchange: true})
+	s.Bind(api.Binding{Source: "x", Destination: "q", Key: "k", Arguments: []byte("\x01at\x01")}, Moment{})
+	s.Bind(api.Binding{Source: "amq.topic", Destination: "x", ToExchange: true}, Moment{Index: 300, Position: 2})
 	s.Delete(End{Name: "q"})
 	s.Count(Traffic{"x", 2, 1})
 	s.Count(Traffic{DefaultName, 2, 1})

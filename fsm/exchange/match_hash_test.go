@@ -19,7 +19,7 @@ func hashStore(e api.Exchange, bindings ...string) *Store {
 	e.Type = api.ExchangeConsistentHash
 	s.Create("x", e)
 	for _, b := range bindings {
-		s.Bind(api.Binding{Source: "x", Destination: b[:1], Key: b[1:]})
+		s.Bind(api.Binding{Source: "x", Destination: b[:1], Key: b[1:]}, Moment{})
 	}
 	return s
 }
@@ -47,7 +47,7 @@ func TestWeightsShareTheKeysAndOnlyThoseOfAChangedBindingMove(t *testing.T) {
 	const keys = 5000
 	s := hashStore(api.Exchange{}, "a250000", "b500000", "c1000000")
 	before := spread(s, keys)
-	d := s.Bind(api.Binding{Source: "x", Destination: "d", Key: "750000"})
+	d := s.Bind(api.Binding{Source: "x", Destination: "d", Key: "750000"}, Moment{})
 	after := spread(s, keys)
 	require.Len(t, after, keys)
 	for queue, want := range map[string]int{"a": 500, "b": 1000, "c": 2000, "d": 1500} {
@@ -97,7 +97,7 @@ func TestAHeaderOrPropertyIsHashedLikeARoutingKey(t *testing.T) {
 func TestHashingStopsAtTheLimitOfWork(t *testing.T) {
 	s := hashStore(api.Exchange{})
 	for i := range 1000 {
-		s.Bind(api.Binding{Source: "x", Destination: strconv.Itoa(i), Key: "1000000"})
+		s.Bind(api.Binding{Source: "x", Destination: strconv.Itoa(i), Key: "1000000"}, Moment{})
 	}
 	got := walkHash(s, "k", nil, 100)
 	require.Empty(t, got.Queues)

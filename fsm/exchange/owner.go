@@ -38,8 +38,11 @@ func (s *Store) SetBindingOwner(b *Binding, user string, rules *access.Rules) bo
 	if owner == b.Owner && stopped == b.Stopped {
 		return false
 	}
+	if stopped != b.Stopped {
+		s.stamps.ofAll = s.stamps.next()
+	}
 	// Copies of the store share b, so a new struct replaces it in the indexes.
-	s.index(&Binding{Binding: b.Binding, Owner: owner, Stopped: stopped})
+	s.index(&Binding{Binding: b.Binding, Owner: owner, Stopped: stopped, Outlived: b.Outlived, Made: b.Made})
 	return true
 }
 
@@ -57,7 +60,11 @@ func (s *Store) SetAlternate(e *Exchange, alternate, user string, rules *access.
 		return false
 	}
 	next.since = s.nextRevision() // lets callers see that a message may now reach further queues
-	s.exchanges.Set(e.Name, &next)
+	if next.isImplicit() {
+		s.exchanges.Delete(e.Name)
+	} else {
+		s.exchanges.Set(e.Name, &next)
+	}
 	return true
 }
 
@@ -74,18 +81,18 @@ func (s *Store) Review(rules *access.Rules) (changed bool) {
 	return changed
 }
 
-// Disown removes the owners of the bindings and alternates that match, so that these never stop. It reports
-// whether it has changed any. The user "" means no owner, for which the rules are not needed and may be nil.
-func (s *Store) Disown(matches func(f feed.Feed, owner string) bool) (changed bool) {
+// Pass gives the bindings and alternates that match to a user, and reports whether it has changed any. The user
+// "" means no owner, so that they never stop.
+func (s *Store) Pass(matches func(f feed.Feed, owner string) bool, user string, rules *access.Rules) (changed bool) {
 	before := s.Copy()
 	for e := range before.Exchanges("") {
 		if matches(e.Feed(), e.Owner) {
-			changed = s.SetAlternateOwner(e, "", nil) || changed
+			changed = s.SetAlternateOwner(e, user, rules) || changed
 		}
 	}
 	for b := range before.All() {
 		if matches(feed.Binding(b.Binding), b.Owner) {
-			changed = s.SetBindingOwner(b, "", nil) || changed
+			changed = s.SetBindingOwner(b, user, rules) || changed
 		}
 	}
 	return changed

@@ -8,9 +8,11 @@
 // It knows queues only by name. Package fsm checks commands, says which queues exist and which names
 // the shard owns, and stores the messages.
 //
-// store.go has the types and the indexes, change.go adds and deletes, owner.go stops bindings whose
+// store.go has the types and the indexes, change.go adds and deletes, sns.go has what differs for
+// subscriptions of SNS, owner.go stops bindings whose
 // owner lacks a right, and snapshot.go has the bytes and the invariants. walk.go finds the queues of a
-// message, with match_topic.go, match_headers.go and match_hash.go. traffic.go counts the messages.
+// message, with match_topic.go, match_headers.go and match_hash.go. traffic.go counts the messages, and
+// stamp.go tells readers whether the bindings of an exchange have changed.
 //
 // The package is part of the server and no library for users: its names may change.
 package exchange
@@ -33,8 +35,14 @@ type Exchange struct {
 	Owner    string // the user who named the alternate; "": there is none, or it never stops
 	Stopped  bool   // the owner lacks a right; derived
 	Bindings int    // that have it as their source; derived
+	made     uint64 // the sum of the indexes at which those were made; derived
 	since    uint64 // the Revision of the last change that may send more messages to its alternate
+	changed  uint64 // see Store.Stamp
 }
+
+// Checksum changes with each binding from the exchange that is made while the shard has a history. It is never 0.
+// Unlike a Stamp, it is the same on all replicas.
+func (e *Exchange) Checksum() uint64 { return e.made<<1 | 1 }
 
 // ActiveAlternate returns the exchange that gets the messages which match no binding, or "". That
 // exchange need not exist.
@@ -45,12 +53,31 @@ func (e *Exchange) ActiveAlternate() string {
 	return e.Alternate
 }
 
+// isImplicit reports whether e is a standard exchange as Get returns it without storing it.
+func (e *Exchange) isImplicit() bool {
+	_, standard := api.StandardExchange(e.Name)
+	return standard && e.Bindings == 0 && e.Alternate == ""
+}
+
 // Binding is a binding of a store. It never changes: the store replaces it.
 type Binding struct {
 	api.Binding        // the arguments are a valid table, ordered by name
 	Owner       string // the user who made it; "": it never stops
 	Stopped     bool   // the owner lacks a right; derived
+	Outlived    bool   // it is a subscription of SNS whose queue was deleted: see Store.Outlived
+	Made        Moment // zero if the shard had no history then, so that it is older than every kept message
 	since       uint64 // the Revision at which it was stored
+}
+
+// Moment is a position in the log, as in the ID of a message.
+type Moment struct {
+	Index    uint64
+	Position uint32
+}
+
+// After reports whether a is later than b.
+func (a Moment) After(b Moment) bool {
+	return a.Index > b.Index || (a.Index == b.Index && a.Position > b.Position)
 }
 
 // End is a queue or an exchange, as an end of bindings.
@@ -66,15 +93,18 @@ func destinationOf(b *api.Binding) End { return End{b.Destination, b.ToExchange}
 // routing, and by destination for deleting a queue or exchange. Use New. One goroutine changes the
 // store, and others may read a Copy.
 type Store struct {
-	// exchanges has a standard exchange only while it is the source of a binding.
+	// exchanges has a standard exchange only while it is the source of a binding or has an alternate.
 	exchanges     *btree.Map[string, *Exchange]
 	bySource      *btree.BTreeG[sourceItem]
 	byDestination *btree.BTreeG[destinationItem]
 	// deleted has the ends that were deleted and still have bindings. Those bindings dangle: they pass no
 	// message, and Clear removes them in steps.
-	deleted  *btree.BTreeG[End]
+	deleted *btree.BTreeG[End]
+	// sparing has those deleted queues whose subscriptions of SNS stay, each with the last one that Clear has passed.
+	sparing  *btree.Map[string, api.Binding]
 	bytes    int    // see Bytes
 	revision uint64 // see Revision
+	stamps   stamps
 
 	// The message counters by name: of created exchanges, and of standard and default exchanges (traffic.go).
 	traffic, builtInTraffic *btree.Map[string, Traffic]
@@ -97,10 +127,12 @@ type (
 func New() *Store {
 	noLocks := btree.Options{NoLocks: true} // only one goroutine changes the trees
 	return &Store{
+		stamps:        stamps{store: stores.Add(1)},
 		exchanges:     new(btree.Map[string, *Exchange]),
 		bySource:      btree.NewBTreeGOptions(lessBySource, noLocks),
 		byDestination: btree.NewBTreeGOptions(lessByDestination, noLocks),
 		deleted:       btree.NewBTreeGOptions(func(a, b End) bool { return compareEnds(a, b) < 0 }, noLocks),
+		sparing:       new(btree.Map[string, api.Binding]),
 
 		traffic:        new(btree.Map[string, Traffic]),
 		builtInTraffic: new(btree.Map[string, Traffic]),
@@ -109,7 +141,7 @@ func New() *Store {
 
 // Copy returns a copy in constant time. Only the goroutine that changes the store may call it.
 func (s *Store) Copy() *Store {
-	return &Store{s.exchanges.Copy(), s.bySource.Copy(), s.byDestination.Copy(), s.deleted.Copy(), s.bytes, s.revision,
+	return &Store{s.exchanges.Copy(), s.bySource.Copy(), s.byDestination.Copy(), s.deleted.Copy(), s.sparing.Copy(), s.bytes, s.revision, s.stamps,
 		s.traffic.Copy(), s.builtInTraffic.Copy()}
 }
 
@@ -170,7 +202,7 @@ func (s *Store) Get(name string) *Exchange {
 	return nil
 }
 
-// Has reports whether an exchange was created, or is a standard exchange with a binding from it.
+// Has reports whether an exchange was created, or is a standard exchange with an alternate or a binding from it.
 func (s *Store) Has(name string) bool {
 	_, ok := s.exchanges.Get(name)
 	return ok
@@ -260,8 +292,8 @@ func (s *Store) All() iter.Seq[*Binding] {
 	}
 }
 
-// InUse reports whether an exchange was created, or is a standard exchange at an end of a binding. Such
-// a name cannot be given to another shard.
+// InUse reports whether an exchange was created, or is a standard exchange with an alternate or at an end of a
+// binding. Such a name cannot be given to another shard.
 func (s *Store) InUse(name string) bool { return s.Has(name) || s.anyBinding(End{name, true}) != nil }
 
 // NamesInUse returns the names with a prefix for which InUse is true. It may repeat names.

@@ -42,7 +42,7 @@ func topicStore(patterns []string) *Store {
 	for _, source := range []string{"amq.direct", "amq.topic", "vhost.a.amq.topic"} {
 		for _, pattern := range patterns {
 			if b := (api.Binding{Source: source, Destination: source + " " + pattern, Key: pattern}); s.Find(b) == nil {
-				s.Bind(b)
+				s.Bind(b, Moment{})
 			}
 		}
 	}
@@ -114,11 +114,11 @@ func TestTheDelaysOfCeleryFindTheirQueue(t *testing.T) {
 	for level := -1; level < bits; level++ {
 		s.Create(name(level), api.Exchange{Type: api.ExchangeTopic})
 	}
-	s.Bind(api.Binding{Source: name(-1), Destination: "tasks", Key: "#.tasks"})
+	s.Bind(api.Binding{Source: name(-1), Destination: "tasks", Key: "#.tasks"}, Moment{})
 	for level := range bits {
 		before := strings.Repeat("*.", bits-1-level)
-		s.Bind(api.Binding{Source: name(level), Destination: name(level), Key: before + "1.#"})
-		s.Bind(api.Binding{Source: name(level), Destination: name(level - 1), ToExchange: true, Key: before + "0.#"})
+		s.Bind(api.Binding{Source: name(level), Destination: name(level), Key: before + "1.#"}, Moment{})
+		s.Bind(api.Binding{Source: name(level), Destination: name(level - 1), ToExchange: true, Key: before + "0.#"}, Moment{})
 	}
 	var w Walker
 	for key, want := range map[string]string{strings.Repeat("0.", bits-3) + "1.0.1.tasks": "delay2", strings.Repeat("0.", bits) + "tasks": "tasks"} {
@@ -163,7 +163,7 @@ func TestHeadersMatchByTheirMode(t *testing.T) {
 		{fields("x-match", "all-with-x", "f", "pdf", "x-a", "1"), true},
 	} {
 		s := New()
-		s.Bind(api.Binding{Source: "amq.match", Destination: "q", Key: "ignored", Arguments: c.arguments})
+		s.Bind(api.Binding{Source: "amq.match", Destination: "q", Key: "ignored", Arguments: c.arguments}, Moment{})
 		reach := new(Walker).Walk(unweighted, s, s.Get("amq.match"), []string{""}, rec, api.MaxFilterWords)
 		require.Equal(t, c.want, len(reach.Queues) == 1, "%v", c.arguments)
 		require.True(t, reach.ByHeaders)

@@ -15,17 +15,16 @@ import (
 //   - the layout has a revision, and its first shard is main;
 //   - no list is longer than its limit;
 //   - nodes, shards and assignments of names are sorted, and none is there twice;
-//   - each node that a shard lists exists, and so does each shard that a name or user is assigned to;
+//   - each node that a shard lists exists, and so does each shard that a name is assigned to;
 //   - the generations of each shard agree with each other (see Shard).
 
 // Limits of a layout, beside those in package api.
 const (
 	MaxNodes   = 255
-	MaxRemoved = 256  // data directories that are remembered
-	MaxHomes   = 4096 // assigned users
+	MaxRemoved = 256 // data directories that are remembered
 )
 
-// ErrLimit means that a layout has too many nodes, shards, names or users.
+// ErrLimit means that a layout has too many nodes, shards or names.
 var ErrLimit = errors.New("a limit of the cluster is reached")
 
 // CheckWord returns why a text cannot be the name of a shard or zone, or nil. kind is
@@ -73,7 +72,6 @@ func (l *Layout) checkCounts() error {
 		{len(l.Nodes), MaxNodes, "nodes"},
 		{len(l.Removed), MaxRemoved, "removed nodes"},
 		{len(l.Shards), api.MaxShards, "shards"},
-		{len(l.Homes), MaxHomes, "assigned users"},
 		{len(l.Names), api.MaxAssignments, "assigned names and prefixes"},
 		{l.ImplicitNames(), api.MaxImplicitAssignments, "memory queues and topics outside of the prefixes of memory shards"},
 	} {
@@ -134,11 +132,6 @@ func (l *Layout) checkNames() error {
 		}
 		if len(a.Groups) == 0 || slices.ContainsFunc(a.Groups, unknown) || (i > 0 && l.Names[i-1].Pattern >= a.Pattern) {
 			return fmt.Errorf("%q has no shard, or is out of order", a.Pattern)
-		}
-	}
-	for _, group := range l.Homes {
-		if unknown(group) {
-			return errors.New("a user is assigned to a shard that does not exist")
 		}
 	}
 	// A handover has the assignments that are about to change. One without groups is valid there: it removes the

@@ -42,14 +42,22 @@ func sealed(t require.TestingT, edit *Layout) *Layout {
 	return l
 }
 
+func TestALayoutWithHomeShardsLoadsAndKeepsItsText(t *testing.T) {
+	text := sealed(t, cluster(make([]string, 4), 2)).Text()
+	stored := string(text[:len(text)-1]) + `,"homes":{"legacy":1}}`
+	l, err := Parse([]byte(stored))
+	require.NoError(t, err)
+	require.Equal(t, stored, string(l.Text()))
+	require.False(t, l.Differs(l.Edit()))
+}
+
 func TestEditLeavesTheLayoutAlone(t *testing.T) {
 	edit := cluster(make([]string, 4), 2)
-	edit.Homes = map[string]uint32{"legacy": 1}
 	l := sealed(t, edit)
 	edit = l.Edit()
 	edit.Fill(allUp, Capacities{})
 	require.False(t, l.Differs(edit))
-	edit.Nodes[0].Draining, edit.Homes["legacy"] = true, 2
+	edit.Nodes[0].Draining = true
 	edit.Fill(allUp, Capacities{})
 	edit.Assign([]route.Assignment{{Pattern: "a", Groups: []uint32{1}}})
 	require.True(t, l.Differs(edit))

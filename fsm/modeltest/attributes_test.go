@@ -69,7 +69,7 @@ func (d Draft) sealed(replyTo string) Draft {
 	}
 	d.Record = record(1, attributes(d, replyTo), append(headers, d.Content...))
 	binary.BigEndian.PutUint32(d.Record[12:], uint32(len(headers)))
-	d.Size = uint64(len(headers) + len(d.Content))
+	d.Size, d.headers = uint64(len(headers)+len(d.Content)), uint64(len(headers))
 	return d
 }
 

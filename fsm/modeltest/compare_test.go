@@ -25,6 +25,9 @@ func same(m *Model, s fsm.State) error {
 		if q == nil {
 			return fmt.Errorf("a queue %q that must not be", info.Name)
 		}
+		if m.revision > 0 { // the model knows only the owners of histories
+			info.Owner, info.DeadLetterOwner = "", ""
+		}
 		if err := sameQueue(q, info, m.clock, s); err != nil {
 			return fmt.Errorf("queue %s: %w", q.name, err)
 		}
@@ -36,6 +39,9 @@ func same(m *Model, s fsm.State) error {
 		return err
 	}
 	if err := sameExchanges(m, s); err != nil {
+		return err
+	}
+	if err := sameKept(m, s); err != nil {
 		return err
 	}
 	return sameSessions(m, s)

@@ -95,5 +95,5 @@ func (c *coverage) lookAtDrops(m *Model) {
 
 // sinceVersion3 returns the newest version, or one that a cluster has during its upgrade.
 func sinceVersion3(t *rapid.T) command.Version {
-	return choose(t, "version", 3, 4, 5, 6, 7, 8, 9, command.VersionCurrent)
+	return choose(t, "version", 3, 4, 5, 6, 7, 8, 9, 10, command.VersionCurrent)
 }

@@ -92,6 +92,9 @@ func (m *Model) exchangeCreate(x *command.ExchangeCreate) Outcome {
 		(wanted.Type == api.ExchangeConsistentHash && m.version < 5) {
 		return answer(api.CodeInvalid)
 	}
+	if _, exists := m.exchange(x.Name); !exists && m.needsMarks(wanted.Alternate) {
+		return answer(api.CodeInvalid)
+	}
 	if e, exists := m.exchange(x.Name); exists {
 		if len(wanted.Labels) == 0 || slices.Contains(e.Labels, wanted.Labels[0]) {
 			wanted.Labels = e.Labels
@@ -108,6 +111,7 @@ func (m *Model) exchangeCreate(x *command.ExchangeCreate) Outcome {
 		m.exchanges = map[string]api.Exchange{}
 	}
 	m.exchanges[x.Name] = wanted
+	delete(m.topicIDs, x.Name)
 	return answer(api.CodeOK)
 }
 
@@ -143,6 +147,7 @@ func (m *Model) exchangeDelete(x *command.ExchangeDelete) Outcome {
 		return Outcome{Code: api.CodeInUse, Value: uint64(n)}
 	}
 	m.removeExchange(x.Name)
+	delete(m.topicIDs, x.Name)
 	return answer(api.CodeOK)
 }
 
@@ -156,6 +161,7 @@ func (m *Model) removeExchange(name string) {
 func (m *Model) removeBindings(which func(binding) bool) {
 	before := m.bindings
 	m.bindings = slices.DeleteFunc(slices.Clone(before), which)
+	m.outlived = slices.DeleteFunc(slices.Clone(m.outlived), which)
 	for _, b := range before {
 		if which(b) && m.exchanges[b.source].AutoDelete && m.bindingsFrom(b.source) == 0 {
 			m.removeExchange(b.source)
@@ -183,30 +189,48 @@ func (m *Model) bind(x *command.Bind) Outcome {
 		return answer(api.CodeInvalid)
 	case b.toExchange && !hasDestination:
 		return noExchange
-	case !b.toExchange && m.queues[b.destination] == nil:
+	case !b.toExchange && m.awake(b.destination) == nil && !m.needsNoQueue(b):
 		return answer(api.CodeNotFound)
 	case !b.toExchange && m.locked(m.queues[b.destination], x.Session):
 		return m.queues[b.destination].lock()
-	case slices.Contains(m.bindings, b):
-		return answer(api.CodeDuplicate)
-	case len(m.bindings) >= m.bounds.Bindings || bytes+len(b.arguments) > m.bounds.ExchangeBytes:
-		return answer(api.CodeTooLarge)
 	}
-	m.bindings = append(slices.Clip(m.bindings), b)
-	return answer(api.CodeOK)
+	replaced, refusal := m.checkCondition(b, x.If)
+	for _, old := range replaced {
+		bytes -= len(old.arguments)
+	}
+	code := api.CodeDuplicate
+	switch {
+	case refusal.Code != api.CodeOK:
+		return refusal
+	case slices.Contains(m.bindings, b):
+	case b.toExchange && m.needsMarks(b.destination), m.needsMarks(b.source) && b.arguments == redriveArguments && !b.isSubscription():
+		return answer(api.CodeInvalid)
+	case x.If == "" && m.isOutranked(b):
+		return Outcome{Code: api.CodeConflict, Cause: api.CauseSettings}
+	case len(m.bindings)-len(replaced) >= m.bounds.Bindings || bytes+len(b.arguments) > m.bounds.ExchangeBytes:
+		return answer(api.CodeTooLarge)
+	default:
+		m.bindings, code = append(slices.Clip(m.bindings), b), api.CodeOK
+	}
+	m.removeBindings(func(other binding) bool { return other != b && slices.Contains(replaced, other) })
+	return answer(code)
 }
 
 func (m *Model) unbind(x *command.Unbind) Outcome {
 	b := bindingOf(x.Binding)
+	removed, refusal := m.checkCondition(b, x.If)
+	if x.If == "" && slices.Contains(m.bindings, b) {
+		removed = []binding{b}
+	}
 	switch {
 	case b.invalid():
 		return answer(api.CodeInvalid)
 	case !b.toExchange && m.locked(m.queues[b.destination], x.Session):
 		return m.queues[b.destination].lock()
-	case !slices.Contains(m.bindings, b):
-		return answer(api.CodeOK)
+	case len(removed) == 0:
+		return refusal
 	}
-	m.removeBindings(func(other binding) bool { return other == b })
+	m.removeBindings(func(other binding) bool { return slices.Contains(removed, other) })
 	return Outcome{Code: api.CodeOK, Value: 1}
 }
 
@@ -240,7 +264,7 @@ func sameExchanges(m *Model, s fsm.State) error {
 	if len(bindings) != len(m.bindings) || slices.ContainsFunc(m.bindings, func(b binding) bool { return !slices.Contains(bindings, b) }) {
 		return fmt.Errorf("bindings %+v, want %+v", bindings, m.bindings)
 	}
-	return nil
+	return sameSNSSubscriptions(m, exchanges, names)
 }
 
 func appendBindings(all []binding, exchanges fsm.Exchanges, source string) []binding {
@@ -277,9 +301,11 @@ func (g *generator) changeExchanges(t *rapid.T) Command {
 		return Command{Command: &command.ExchangeRelabel{OpHeader: g.header(t), Name: g.exchangeName(t),
 			Set: choose(t, "set", nil, []api.Label{{Name: "sqs.a", Value: "2"}}), Remove: []string{choose(t, "remove", "sqs.a", "sqs.a", "amqp.a")}}}
 	case p < 85:
-		return Command{Command: &command.Bind{OpHeader: g.header(t), Binding: g.binding(t, 10)}}
+		b, condition := g.perhapsSubscription(t, g.binding(t, 10))
+		return Command{Command: &command.Bind{OpHeader: g.header(t), Binding: b, If: condition}}
 	}
-	return Command{Command: &command.Unbind{OpHeader: g.header(t), Binding: g.binding(t, 80)}}
+	b, condition := g.perhapsSubscription(t, g.binding(t, 80))
+	return Command{Command: &command.Unbind{OpHeader: g.header(t), Binding: b, If: condition}}
 }
 
 func (g *generator) exchange(t *rapid.T) api.Exchange {

@@ -96,7 +96,7 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 	held, most := uint64(len(q.messages)), q.settings
 	all.add((most.MaxMessages > 0 && held >= most.MaxMessages) || (most.MaxBytes > 0 && q.bytes() >= most.MaxBytes), fsm.ExplainedCause{Kind: api.ExplainFull, Count: held})
 	all.add(m.refusesPublish(q, 1) != api.CauseNone || q.readyLimitAt(amount{use.messages + 1, use.bytes + 1}) != api.CauseNone, fsm.ExplainedCause{Kind: api.ExplainReadyLimit, Count: q.readyUse().messages})
-	all.add(q.lifetime.overdue || q.lifetime.endsAt != 0, fsm.ExplainedCause{Kind: api.ExplainUnused})
+	all.add(q.lifetime.overdue || q.lifetime.dormant || q.lifetime.endsAt != 0, fsm.ExplainedCause{Kind: api.ExplainUnused})
 	return all
 }
 

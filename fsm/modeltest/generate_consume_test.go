@@ -1,9 +1,12 @@
 package modeltest
 
 import (
+	"math"
+
 	"pgregory.net/rapid"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (g *generator) consume(t *rapid.T) Command {
@@ -13,21 +16,30 @@ func (g *generator) consume(t *rapid.T) Command {
 		again.OpHeader = h
 		return Command{Command: &again}
 	}
+	var priority int64
+	if g.m.version >= 11 || g.ranks {
+		priority = choose[int64](t, "priority", 0, 0, 0, 7, 7, -1, math.MaxInt64, math.MinInt64)
+	}
 	return Command{Command: &command.Consume{
+		Priority: priority,
 		OpHeader: h, Consumer: uint32(pick(t, 1, 4, "consumer")), Queue: g.queue(t),
-		CreditMessages: uint32(choose(t, "credit", 0, 1, 2, 3, 5, 8, 5000, 65536)),
+		CreditMessages: choose(t, "credit", 0, 1, 2, 3, 5, 8, 5000, g.oddCredit(t)),
 		CreditBytes:    uint32(choose(t, "bytes", 0, 0, 20, 60, 100)),
 		Concurrency:    uint32(choose(t, "concurrency", 0, 1, 2, 3)),
 		Sole:           percent(t, "sole") >= 92,
+		Grows:          g.m.version >= 11 && percent(t, "grows") < 40,
 		NoAck:          percent(t, "noack") < 25,
 		LeaseMillis:    uint32(choose(t, "lease", 0, 0, 1000, 5000, 60000, 999)),
 	}}
 }
 
+// oddCredit returns too much credit, or none.
+func (g *generator) oddCredit(t *rapid.T) uint32 { return choose(t, "odd credit", 65536, api.NoCredit) }
+
 func (g *generator) setCredit(t *rapid.T) Command {
 	x := &command.SetCredit{
 		OpHeader: g.header(t), Consumer: uint32(pick(t, 1, 4, "consumer")),
-		CreditMessages: uint32(choose(t, "credit", 0, 1, 1, 2, 3, 8, 65535, 65536)),
+		CreditMessages: choose(t, "credit", 0, 1, 1, 2, 3, 8, 65535, g.oddCredit(t)),
 		CreditBytes:    uint32(choose(t, "bytes", 0, 0, 20, 60, 100)),
 	}
 	if s := g.m.sessions[x.Session]; s != nil && len(s.consumers) > 0 && percent(t, "running") < 90 {

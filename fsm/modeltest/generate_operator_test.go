@@ -34,6 +34,7 @@ func (g *generator) amend(t *rapid.T) Command {
 		x.Items = append(x.Items, g.amended(t, x.Queue))
 	}
 	g.identify(t, x)
+	g.rank(t, x)
 	return Command{Command: x}
 }
 

@@ -50,6 +50,9 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	if it.Reason == api.ReasonUnstarted && g.m.version >= 9 {
 		it.Reason = choose(t, "close", api.ReasonUnstarted, api.ReasonLeft)
 	}
+	if it.Action == api.ActionNack && g.m.version >= 11 && percent(t, "released") < 20 {
+		it.Reason = api.ReasonReleased
+	}
 	switch chance := percent(t, "delivery"); {
 	case chance < 80:
 		g.name(t, &it, g.leased(s))
@@ -68,7 +71,7 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	case 0:
 		it.Action = choose(t, "action", 0, api.ActionHold+1)
 	case 1:
-		it.Reason = choose(t, "reason", 0, api.ReasonAbandoned, api.ReasonLeft, api.ReasonLeft+1)
+		it.Reason = choose(t, "reason", 0, api.ReasonAbandoned, api.ReasonLeft, api.ReasonReleased, api.LastReason+1)
 	case 2:
 		it.DelayMs = api.MaxRetryMillis + 1
 	}

@@ -61,7 +61,12 @@ type generator struct {
 	ordered   bool   // with crashes: that queue waits for its retries
 	outage    bool   // most are from outageCommand
 	letters   bool   // many are from letterCommand
+	restarts  bool   // many are from restartCommand
+	links     bool   // many are from linkCommand
+	ranks     bool   // many are from rankCommand
+	sns       bool   // many are from snsCommand
 	brakes    bool   // many are brakes
+	keeps     bool   // many are from keepCommand
 	reordered bool   // this entry has changed the order of deliveries of groups
 }
 
@@ -128,6 +133,9 @@ func (g *generator) command(t *rapid.T) Command {
 		return g.again(t, choose(t, "which", g.sent...))
 	}
 	c := g.newCommand(t)
+	if x, ok := c.Command.(*command.Attach); ok && g.m.revision > 0 {
+		x.Connection, x.Revision, x.Principal = max(1, x.Connection), g.m.revision, "p"
+	}
 	if headerOf(c.Command) != nil {
 		g.sent = append(g.sent[max(0, len(g.sent)-sentMax+1):], c)
 	}
@@ -167,6 +175,9 @@ func (g *generator) newCommand(t *rapid.T) Command {
 	if g.m.version >= 8 && percent(t, "pace") == 50 {
 		return g.pace(t)
 	}
+	if g.m.version >= 11 && percent(t, "keep") == 50 {
+		return g.keep(t)
+	}
 	if g.brakes && percent(t, "about the brake") < 12 {
 		return choose(t, "slowed by", g.brake, g.brake, g.brake, g.pace)(t)
 	}
@@ -176,14 +187,29 @@ func (g *generator) newCommand(t *rapid.T) Command {
 	if g.outage && percent(t, "about the outage") < 97 {
 		return g.outageCommand(t)
 	}
+	if g.links && percent(t, "about links") < 40 {
+		return g.linkCommand(t)
+	}
 	if g.crashes && percent(t, "about crashes") < 85 {
 		return g.crashCommand(t)
 	}
 	if c := g.createMissing(t); c.Command != nil {
 		return c
 	}
+	if g.keeps && percent(t, "about histories") < 35 {
+		return g.keepCommand(t)
+	}
+	if g.sns && percent(t, "about SNS") < 60 {
+		return g.snsCommand(t)
+	}
+	if g.ranks && percent(t, "ranked") < 65 {
+		return g.rankCommand(t)
+	}
 	if g.letters && percent(t, "about letters") < 50 {
 		return g.letterCommand(t)
+	}
+	if g.restarts && percent(t, "about restarts") < 40 {
+		return g.restartCommand(t)
 	}
 	if c := g.continueRareCase(t); c.Command != nil {
 		return c

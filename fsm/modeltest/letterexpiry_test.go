@@ -1,6 +1,9 @@
 package modeltest
 
-import "github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+import (
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // The model of dead letters that expire.
 
@@ -20,6 +23,7 @@ func (m *Model) setOptions(q *queue, o options) {
 	}
 	was := q.dlq.letterTTL()
 	q.setOptions(o)
+	q.creditUntil = onlyIf(o.rules != api.QueueRules{}, q.creditUntil)
 	if was == 0 {
 		q.dlq.expiringSince = m.clock
 	}

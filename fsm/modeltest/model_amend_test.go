@@ -11,8 +11,11 @@ import (
 
 // amend changes messages one by one. Each has its own result.
 func (m *Model) amend(x *command.Amend) Outcome {
+	if k := m.keptNamed(x.Queue); k != nil {
+		return m.amendKept(k, x)
+	}
 	q, n := m.queues[x.Queue], len(x.Items)
-	to := m.queues[x.To]
+	to := m.awake(x.To)
 	switch {
 	case n == 0, x.Action < api.AmendDelete, x.Action > api.AmendSchedule:
 		return answer(api.CodeInvalid)
@@ -29,6 +32,7 @@ func (m *Model) amend(x *command.Amend) Outcome {
 	case x.Action == api.AmendMove && x.To != "" && (to == nil || to.dlq == nil):
 		return answer(api.CodeInvalid)
 	}
+	q.lifetime.amended = q.lifetime.dormant
 	var o Outcome
 	for _, it := range x.Items {
 		o.Items = append(o.Items, m.amendOne(q, to, x, it))
@@ -103,7 +107,7 @@ func (m *Model) edit(x *command.Amend, d Draft, got fsm.Result) Outcome {
 		return answer(api.CodeNotFound)
 	case msg.status == leased:
 		return answer(api.CodeInUse)
-	case msg.request, d.Group != msg.draft.Group, d.Tenant != msg.draft.Tenant, cmp.Or(q.source, q).priorityOf(d) != cmp.Or(q.source, q).priorityOf(msg.draft):
+	case msg.request, d.Group != msg.draft.Group, d.Tenant != msg.draft.Tenant, cmp.Or(q.source, q).priorityOf(d) != cmp.Or(q.source, q).priorityOf(Draft{Priority: msg.draft.Priority}):
 		return answer(api.CodeInvalid)
 	case d.Size > msg.size() && q.neverHolds(d.Size):
 		return answer(api.CodeTooLarge)
@@ -112,7 +116,7 @@ func (m *Model) edit(x *command.Amend, d Draft, got fsm.Result) Outcome {
 	case q.options.rules.Unique && msg.status != parked && d.DedupID != msg.draft.DedupID:
 		return answer(api.CodeInvalid)
 	}
-	msg.id.Index, msg.id.Position, msg.draft = m.index, got.Position, d
+	msg.id.Index, msg.id.Position, msg.draft = m.index, got.Position, m.remembered(d)
 	msg.takeRanOut = false // the taker has not seen this record
 	return answer(api.CodeOK)
 }
@@ -161,24 +165,27 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 		if msg.death == nil {
 			return api.Verdict{Code: api.CodeInvalid}
 		}
-		if to = m.queues[msg.death.Queue]; to == nil {
+		if to = m.queues[msg.death.Queue]; to == nil || (to != q && to.lifetime.dormant) {
 			return api.Verdict{Code: api.CodeNotFound}
 		}
 		if to == q {
 			return api.Verdict{Code: api.CodeInvalid}
 		}
 	}
+	if to.highestPriority() > 31 && len(x.Priorities) == 0 {
+		return api.Verdict{Code: api.CodeBusy, Cause: api.CauseLag}
+	}
 	if v := m.checkMovedID(to, msg, x); v.Code != api.CodeOK {
 		return v
 	}
 	forwards := q.dlq == nil && m.queues[msg.death.Queue].options.target == to.name
 	needsRoom := m.version >= 4 && !forwards
-	if to.neverHolds(msg.size()) || (needsRoom && to.readyLimitAt(amount{0, msg.size()}) != api.CauseNone) {
+	if to.neverHolds(msg.size()) || (needsRoom && to.readyLimitAt(amount{0, to.limitedBytes(msg.draft)}) != api.CauseNone) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
-	full := m.refusesReady(to, msg.size())
+	full := m.refusesReady(to, to.limitedBytes(msg.draft))
 	if use := to.beyondAwaited(to.readyUse()); needsRoom {
-		full = to.readyLimitAt(amount{use.messages + 1, use.bytes + msg.size()})
+		full = to.readyLimitAt(amount{use.messages + 1, use.bytes + to.limitedBytes(msg.draft)})
 	}
 	if cause := cmp.Or(to.fits(msg.size()), full); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
@@ -201,7 +208,14 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 		}
 	}
 	moved.lastToken, moved.takeRanOut, moved.request = 0, false, false
-	m.setTimes(&moved, 0, false, ttlOf(to.settings, msg.draft), 0)
+	wait := int64(0)
+	if m.version >= 11 && msg.status == scheduled {
+		wait = msg.at - m.clock.WallMillis
+		if msg.delayed {
+			wait = msg.at - m.now()
+		}
+	}
+	m.setTimes(&moved, max(0, wait), !msg.delayed, ttlOf(to.settings, msg.draft), 0)
 	moved.moved = onlyIf(m.version >= 4, max(1, m.clock.WallMillis))
 	moved.origin = nil
 	if m.version >= 4 && forwards {

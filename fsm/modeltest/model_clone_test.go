@@ -17,6 +17,7 @@ func (m *Model) attempt(do func() bool) {
 		for _, msg := range q.messages {
 			msg.countsReady = msg.isLimited()
 		}
+		q.storedLimited = 0
 		q.readyBefore = q.beyondAwaited(q.readyUse())
 		q.couldEvict = q.dlq != nil && q.oldest() != nil
 	}

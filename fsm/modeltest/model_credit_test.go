@@ -1,12 +1,23 @@
 package modeltest
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (m *Model) allowsCredit(messages, bytes uint32) bool {
 	return bytes <= api.MaxCreditBytes && (messages <= 4096 || (m.version >= 3 && messages <= 65535))
+}
+
+// creditOf returns the credit that a command asks for. Below version 11, api.NoCredit is just too much.
+func (m *Model) creditOf(messages uint32) uint32 {
+	if messages == api.NoCredit && m.version >= 11 {
+		return 0
+	}
+	return cmp.Or(messages, api.DefaultCreditMessages)
 }
 
 func (m *Model) consumersMax() int {
@@ -32,8 +43,7 @@ func (m *Model) creditBeside(s *session, without *consumer) (sum int) {
 
 // setCredit replaces the credit of a running consumer.
 func (m *Model) setCredit(x *command.SetCredit) Outcome {
-	s, messages, bytes := m.sessions[x.Session], x.CreditMessages, x.CreditBytes
-	fill(&messages, api.DefaultCreditMessages)
+	s, messages, bytes := m.sessions[x.Session], m.creditOf(x.CreditMessages), x.CreditBytes
 	fill(&bytes, api.DefaultCreditBytes)
 	c := s.consumers[x.Consumer]
 	switch {
@@ -46,9 +56,26 @@ func (m *Model) setCredit(x *command.SetCredit) Outcome {
 	case m.creditBeside(s, c)+int(messages) > api.MaxSessionCredit:
 		return busy(api.CauseSessions)
 	}
+	if c.options.Grows && messages != c.options.CreditMessages {
+		c.queue.creditUntil, c.queue.creditLapsed = 0, false
+	}
 	c.options.CreditMessages, c.options.CreditBytes = messages, bytes
+	if messages == 0 && c.queue.reservation.consumer == c {
+		m.endReservation(c.queue)
+	}
 	m.updateAvailable(c)
 	return Outcome{Code: api.CodeOK, Value: c.queue.id}
+}
+
+// awaitsCredit reports whether a queue keeps messages above its limits for a growing consumer.
+func (q *queue) awaitsCredit() bool {
+	grows := func(c *consumer) bool { return c.options.Grows && c.session.attached() && !c.closing }
+	return !q.paused && !q.creditLapsed && slices.ContainsFunc(q.consumers, grows)
+}
+
+func (m *Model) reviewCreditWait(q *queue) {
+	above := !q.options.rules.RefuseWhenFull && q.readyLimitAt(q.beyondAwaited(q.readyUse())) != api.CauseNone
+	q.creditUntil = onlyIf(above && q.awaitsCredit(), cmp.Or(q.creditUntil, m.clock.LeaseMillis+api.AwaitConsumerMillis))
 }
 
 // refusesBeside returns the refusal of a new consumer if it, or one that runs, is sole.

@@ -50,9 +50,10 @@ func (m *Model) checkDeliveries(effects []fsm.Effect) error {
 func (m *Model) checkQueueDeliveries(q *queue, got []fsm.Effect) ([]fsm.Effect, error) {
 	for {
 		msg, c := m.nextDelivery(q)
-		if msg == nil {
+		if msg == nil || (len(got) == 0 && q.pace.overlooked) {
 			return got, nil
 		}
+		q.pace.overlooked = false
 		if len(got) == 0 {
 			return nil, fmt.Errorf("message %d was not delivered, though consumer %d of %x can take it\n%s", msg.seq, c.number, c.session.id[:2], q)
 		}
@@ -98,6 +99,9 @@ func (m *Model) nextDelivery(q *queue) (*message, *consumer) {
 func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 	q := c.queue
 	q.countDelivery(msg)
+	if c.options.Grows && len(c.leased)+len(c.untaken) == 0 && q.readyUse().messages == onlyIf(msg.isLimited(), uint64(1)) {
+		q.creditLapsed = false
+	}
 	if m.version.CountsDeliveries() {
 		q.delivered++
 		q.redelivered += onlyIf(msg.attempts > 0, uint64(1))
@@ -188,7 +192,7 @@ func (c *consumer) hasRoom(size uint64) bool {
 	if c.taker.User == "" {
 		size = min(size, api.MaxMessageBytes)
 	}
-	return n == 0 || (n < int(c.options.CreditMessages) && c.leasedBytes()+size <= uint64(c.options.CreditBytes))
+	return n < int(c.options.CreditMessages) && (n == 0 || c.leasedBytes()+size <= uint64(c.options.CreditBytes))
 }
 
 // servable returns the first message of a subqueue if it can be delivered now, or nil. A
@@ -283,15 +287,17 @@ func (q *queue) countDelivery(msg *message) {
 
 // nextConsumer returns the consumer that gets a message. For a message group it is the
 // consumer that has its leases or had the last one, if that is available; else the next in
-// turn. From version 6, a group without leases leaves a consumer that holds more than twice as much as that one.
+// turn. From version 6, a group without leases leaves a consumer that holds more than twice as much as that one,
+// or has a lower priority.
 func (q *queue) nextConsumer(msg *message) *consumer {
-	can := q.candidates(msg.size())
+	can := q.candidates(msg)
 	if l := msg.subqueue; l.group != "" {
 		for _, c := range can {
 			if c != l.last {
 				continue
 			}
-			if *q.version >= 6 && q.holder(l) == nil && !msg.suspect && len(c.leased) > 2*len(can[0].leased) {
+			better := len(c.leased) > 2*len(can[0].leased) || can[0].options.Priority > c.options.Priority
+			if *q.version >= 6 && q.holder(l) == nil && !msg.suspect && better {
 				return can[0]
 			}
 			return c
@@ -309,9 +315,13 @@ func (q *queue) nextConsumer(msg *message) *consumer {
 	return can[0]
 }
 
-// candidates returns the available consumers with room for a message of this size, in turn.
-func (q *queue) candidates(size uint64) (all []*consumer) {
-	for _, c := range q.available {
+// candidates returns the available consumers with room for a message, in order. Retries and probes go by turn alone.
+func (q *queue) candidates(msg *message) (all []*consumer) {
+	order, size := q.byPriority(), msg.size()
+	if msg.attempts > 0 || q.breaker.probing() {
+		order = q.available
+	}
+	for _, c := range order {
 		if c.hasRoom(size) && q.mayReceive(c) && !(c.options.NoAck && q.breaker.probing()) {
 			all = append(all, c)
 		}
@@ -390,7 +400,7 @@ func (c *consumer) reservedMessage() *message {
 // as for other messages.
 func (q *queue) consumerForSuspect(size uint64) *consumer {
 	var all []*consumer
-	for _, c := range q.available {
+	for _, c := range q.byPriority() {
 		if q.mayReceive(c) && (!c.options.NoAck || (c.hasRoom(size) && !q.breaker.probing())) {
 			all = append(all, c)
 		}

@@ -58,12 +58,15 @@ func (m *Model) Apply(index uint64, clock command.Clock, commands []Command, got
 }
 
 func (m *Model) begin(index uint64, clock command.Clock) {
-	m.index, m.position, m.arrived = index, 0, 0
+	m.index, m.position, m.arrived, m.keeps = index, 0, 0, 0
 	m.effects, m.timedEffects, m.answers = nil, nil, nil
 	m.endedSessions, m.deadByTime, m.commandsDone = nil, map[*queue][]*message{}, false
 	m.evictions, m.evictionsLossy, m.shortfalls, m.work = 0, 0, nil, work{}
 	for _, q := range m.queues {
 		q.hasShortfall, q.arrived = false, 0
+	}
+	for _, k := range m.kept {
+		k.grew = false
 	}
 	if m.version < 2 || clock.WallMillis == 0 || clock.WallMillis > m.clock.WallMillis-5000 {
 		clock.WallMillis = max(m.clock.WallMillis, clock.WallMillis)
@@ -86,6 +89,8 @@ func (m *Model) finishEntry(effects []fsm.Effect, look Look) {
 	m.expireIDs()
 	m.moveDead(effects, look)
 	m.expireLetters()
+	m.trimShared(look)
+	m.forgetDue()
 	m.moveParked()
 	m.deadLetterGroup()
 	m.moveDead(effects, look)
@@ -171,7 +176,12 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		if was < 6 && m.version >= 6 {
 			m.convertBreakers()
 		}
+		if was < 11 && m.version >= 11 {
+			m.liftPriorities()
+		}
 		return Outcome{Code: api.CodeOK, Value: uint64(m.version)}
+	case *command.AccessSet:
+		return m.setUsers(x)
 	case *command.Checkpoint:
 		return answer(api.CodeOK)
 	}
@@ -252,6 +262,8 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 		return run(&x.OpHeader, 0, func() Outcome { return m.bind(x) })
 	case *command.Unbind:
 		return run(&x.OpHeader, 0, func() Outcome { return m.unbind(x) })
+	case *command.Keep:
+		return run(&x.OpHeader, 0, func() Outcome { return m.keep(x) })
 	case *command.Subscribe:
 		return run(&x.OpHeader, 0, func() Outcome { return m.subscribe(x) })
 	case *command.Request:
@@ -371,7 +383,7 @@ func (q *queue) needsRelist(s api.QueueSettings) bool {
 func (m *Model) fanOutSize(to target, drafts []Draft) (n int) {
 	for _, d := range drafts {
 		if to.routed && m.fault(to, d) == api.CodeOK {
-			n += len(m.allDestinations(d))
+			n += max(len(m.allDestinations(d)), len(m.keptOn(d)))
 		}
 	}
 	if to.topic == nil {

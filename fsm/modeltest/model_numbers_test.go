@@ -32,6 +32,14 @@ func contents(c command.Command) string {
 		defer func() { r.Taken, r.WithinMillis = taken, within }()
 		r.Taken, r.WithinMillis = nil, 0
 	}
+	switch x := c.(type) { // only a repeat may have these
+	case *command.Consume:
+		c = new(*x)
+		c.(*command.Consume).Priority = 0
+	case *command.Amend:
+		c = new(*x)
+		c.(*command.Amend).Priorities = nil
+	}
 	return fmt.Sprintf("%s %t", command.Append(nil, c), ifMissing)
 }
 
@@ -42,7 +50,7 @@ func (m *Model) operation(h *command.OpHeader, contents string, items int, got f
 	if s == nil {
 		return answer(api.CodeSessionExpired)
 	}
-	if h.Epoch != s.epoch || s.isFenced(h.Connection) {
+	if m.fences(s, h.Epoch, h.Connection) {
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	}
 	if h.Number == 0 {

@@ -16,11 +16,13 @@ type target struct {
 	queue  *queue
 	topic  *topic
 	routed bool // neither: each message has an address
+
+	behindTopic bool // the queue gets a copy of a notification whose ID a topic of SNS has judged
 }
 
 // target returns the target with a name, or the code for a name that has none.
 func (m *Model) target(name string) (target, api.Code) {
-	to := target{queue: m.queues[name], topic: m.topics[name]}
+	to := target{queue: m.awake(name), topic: m.topics[name]}
 	switch {
 	case to.queue != nil && to.queue.dlq == nil:
 		return to, api.CodeInvalid
@@ -119,7 +121,7 @@ func (m *Model) refuseWhole(o Outcome, rest []part) Outcome {
 // everHolds reports whether the empty queue could hold the messages that the operation
 // stored, and the rest of them.
 func (m *Model) everHolds(q *queue, rest []part) bool {
-	sum, jobs := q.stored, map[string]bool{}
+	sum, limited, jobs := q.stored, q.storedLimited, map[string]bool{}
 	for _, p := range rest {
 		for _, d := range p.drafts {
 			subscribed := p.to.topic != nil && q.subscription != nil && q.subscription.topic == p.to.topic && matches(q.subscription.options.Filter, d.Subject)
@@ -136,13 +138,13 @@ func (m *Model) everHolds(q *queue, rest []part) bool {
 			}
 			jobs[d.DedupID] = q.options.rules.Unique && d.DedupID != ""
 			next := amount{sum.messages + 1, sum.bytes + d.Size}
-			if q.settings.Overflow != api.OverflowDropNew || q.holds(next) || m.neverReady(q, next) {
-				sum = next
+			if q.settings.Overflow != api.OverflowDropNew || q.holds(next) || m.neverReady(q, amount{next.messages, limited + q.limitedBytes(d)}) {
+				sum, limited = next, limited+q.limitedBytes(d)
 			}
 		}
 	}
 	drops := q.settings.Overflow != api.OverflowReject
-	return (drops || q.holds(sum)) && !m.neverReady(q, sum)
+	return (drops || q.holds(sum)) && !m.neverReady(q, amount{sum.messages, limited})
 }
 
 // neverReady reports whether messages are too large for the limits of ready messages at which a queue refuses.
@@ -229,7 +231,7 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 	} else {
 		v, queues = m.fanOut(to.topic, d, id)
 	}
-	if v.Code == api.CodeOK {
+	if v.Code == api.CodeOK && !to.leavesIDs() {
 		w.add(d, id, m.clock.LeaseMillis, to.windowMillis())
 	}
 	return v, queues
@@ -245,16 +247,16 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 		}
 		return v
 	}
-	if !m.attempting && !m.requesting && m.refusesPublish(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+	if !m.attempting && !m.requesting && m.refusesPublish(q, q.limitedBytes(d)) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
 		m.deliverInCommand(q)
 	}
-	if q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size}) {
+	if q.neverHolds(d.Size) || m.neverReady(q, amount{1, q.limitedBytes(d)}) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
 	if cause := m.subqueueCause(q, d); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
-	if cause := m.refusesPublish(q, d.Size); cause != api.CauseNone {
+	if cause := m.refusesPublish(q, q.limitedBytes(d)); cause != api.CauseNone {
 		if m.version >= 6 && m.attempting {
 			m.refusedFull = q
 		} else if m.version >= 4 {
@@ -283,14 +285,19 @@ func (m *Model) store(q *queue, d Draft, id api.MessageID) *message {
 	}
 	q.add(msg)
 	m.countArrival(q, id)
+	m.keepFor(q.name, d, id)
 	q.stored = amount{q.stored.messages + 1, q.stored.bytes + d.Size}
+	q.storedLimited += q.limitedBytes(d)
 	return msg
 }
 
 // newMessage returns a message that arrives in a queue.
 func (m *Model) newMessage(q *queue, d Draft, id api.MessageID) *message {
-	msg := &message{id: id, draft: d, enqueued: m.clock.WallMillis, countsReady: true}
+	msg := &message{id: id, draft: m.remembered(d), enqueued: m.clock.WallMillis, countsReady: true}
 	wait, forWall := d.wait(m.clock.WallMillis)
+	if least, onWall := m.groupDelay(q, d); least > wait {
+		wait, forWall = least, onWall
+	}
 	m.setTimes(msg, wait, forWall, ttlOf(q.settings, d), 0)
 	m.arrived++
 	q.arrived++
@@ -304,6 +311,8 @@ type Draft struct {
 	Size   uint64   // length of headers and body
 	Fault  api.Code // CodeOK, or the code for an invalid record
 
+	headers uint64 // their part of Size
+
 	Address routed.Address // of a routed message
 
 	// Attributes.
@@ -311,6 +320,7 @@ type Draft struct {
 	Trace     string // value of the only header, traceparent; "": none
 	DedupID   string
 	Priority  *uint8
+	High      uint8 // the priority in its envelope
 	Group     string
 	Tenant    string
 	Subject   string
@@ -318,6 +328,8 @@ type Draft struct {
 	Delay     uint64
 	DeliverAt uint64
 	Deadline  uint64
+
+	DeliveryTime int64 // in the header x-opt-delivery-time of its envelope; 0: it has no envelope
 }
 
 // fault returns why a message is invalid for a target, whatever the state of the target.
@@ -472,5 +484,8 @@ func (m *Model) expireIDs() {
 	}
 	for _, t := range m.topics {
 		t.window.expire(m.clock.LeaseMillis)
+	}
+	for name, ids := range m.topicIDs {
+		m.topicIDs[name] = slices.DeleteFunc(ids, func(e dedupEntry) bool { return e.until <= m.clock.LeaseMillis })
 	}
 }

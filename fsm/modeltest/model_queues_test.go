@@ -35,6 +35,7 @@ func (m *Model) create(x *command.QueueCreate) Outcome {
 	case q != nil:
 		o := m.existing(q.id, q.settings == s && q.options.after(change).equal(q.options), x.IfMissing)
 		if accepted(o.Code) {
+			q.lifetime.dormant = false
 			q.renew()
 		}
 		return o
@@ -162,6 +163,9 @@ func (m *Model) applySettings(q *queue, s api.QueueSettings) {
 }
 
 func (m *Model) delete(x *command.QueueDelete) Outcome {
+	if k := m.keptNamed(x.Queue); k != nil {
+		return m.deleteKept(k)
+	}
 	q, code := m.find(x.Queue)
 	if q == nil {
 		return answer(code)
@@ -208,13 +212,20 @@ func (m *Model) removeQueue(q *queue, reason string) {
 	}
 	q.gone, q.messages, q.subqueues = true, nil, nil
 	delete(m.queues, q.name)
+	m.disconnect(q)
+}
+
+func (m *Model) disconnect(q *queue) {
 	m.removeSchedules(q.name)
-	m.removeBindings(func(b binding) bool { return !b.toExchange && b.destination == q.name })
+	m.removeBindingsTo(q)
 }
 
 // purge removes the messages that are not leased, with Taken also the taken ones, and the parked groups
 // without messages.
 func (m *Model) purge(x *command.QueuePurge) Outcome {
+	if k := m.keptNamed(x.Queue); k != nil {
+		return m.purgeKept(k)
+	}
 	q := m.queues[x.Queue]
 	if q == nil {
 		return answer(api.CodeNotFound)

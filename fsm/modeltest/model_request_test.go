@@ -23,7 +23,7 @@ type request struct {
 
 // publishRequest publishes a message that asks for an answer.
 func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Outcome {
-	q, s := m.queues[x.Queue], m.sessions[x.Session]
+	q, s := m.awake(x.Queue), m.sessions[x.Session]
 	if len(x.Taken) > api.MaxTaken {
 		return answer(api.CodeInvalid)
 	}
@@ -154,7 +154,7 @@ func (m *Model) await(x *command.Await) Outcome {
 	switch {
 	case s == nil:
 		return answer(api.CodeSessionExpired)
-	case x.Epoch != s.epoch || s.isFenced(x.Connection):
+	case m.fences(s, x.Epoch, x.Connection):
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	}
 	r := s.requests[x.Number]

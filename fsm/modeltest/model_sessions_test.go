@@ -75,7 +75,7 @@ func (m *Model) detach(x *command.Detach) Outcome {
 	switch {
 	case s == nil:
 		return answer(api.CodeSessionExpired)
-	case x.Epoch != s.epoch || s.isFenced(x.Connection) || x.Node != s.node || !s.attached():
+	case m.fences(s, x.Epoch, x.Connection) || x.Node != s.node || !s.attached():
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	}
 	grace := int64(api.GraceConnectionMillis)
@@ -88,6 +88,9 @@ func (m *Model) detach(x *command.Detach) Outcome {
 
 func (m *Model) detachSession(s *session, grace int64) {
 	m.stopDeliveries(s)
+	for _, c := range s.consumers {
+		c.queue.pace.overlooked = c.queue.pace.due != 0 && !m.version.Brakes()
+	}
 	s.graceEnd = m.clock.LeaseMillis + grace
 	s.idleEnd = m.clock.LeaseMillis + max(grace, s.idle)
 	if m.version >= 7 && grace == api.GraceNodeMillis {
@@ -146,7 +149,7 @@ func (m *Model) end(x *command.End) Outcome {
 	switch {
 	case s == nil:
 		return answer(api.CodeSessionExpired)
-	case x.Epoch != s.epoch || s.isFenced(x.Connection):
+	case m.fences(s, x.Epoch, x.Connection):
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	}
 	m.stopDeliveries(s)
@@ -208,11 +211,11 @@ func (m *Model) removeConsumer(c *consumer) {
 func (m *Model) consume(x *command.Consume) Outcome {
 	asked := *x
 	asked.OpHeader = command.OpHeader{}
-	fill(&asked.CreditMessages, api.DefaultCreditMessages)
+	asked.CreditMessages = m.creditOf(asked.CreditMessages)
 	fill(&asked.CreditBytes, api.DefaultCreditBytes)
 	fill(&asked.Concurrency, api.DefaultConcurrency)
 	switch {
-	case asked.Sole && m.version < 3:
+	case asked.Sole && m.version < 3, asked.Priority != 0 && m.version < 11:
 		return answer(api.CodeUnsupported)
 	case !m.allowsCredit(asked.CreditMessages, asked.CreditBytes),
 		asked.Concurrency > api.MaxConcurrency,
@@ -220,13 +223,18 @@ func (m *Model) consume(x *command.Consume) Outcome {
 		return answer(api.CodeInvalid)
 	}
 	s := m.sessions[x.Session]
+	asked.Grows = asked.Grows && m.version >= 11
 	if c := s.consumers[x.Consumer]; c != nil {
+		if c.options.Priority == 0 { // a node may have left it out
+			asked.Priority = 0
+		}
+		asked.Grows = c.options.Grows // a repeat need not agree
 		if c.options != asked || c.closing {
 			return answer(api.CodeConflict)
 		}
 		return Outcome{Code: api.CodeOK, Value: c.queue.id}
 	}
-	q := m.queues[x.Queue]
+	q := m.awake(x.Queue)
 	if q == nil {
 		return answer(api.CodeNotFound)
 	}
@@ -243,6 +251,7 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	s.consumers[x.Consumer] = c
 	q.consumers = append(q.consumers, c)
 	q.noteConsumer()
+	q.creditLapsed = q.creditLapsed && !asked.Grows
 	m.updateAvailable(c)
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
@@ -274,7 +283,7 @@ func (m *Model) credit(x *command.Credit) Outcome {
 	if s == nil {
 		return answer(api.CodeSessionExpired)
 	}
-	if x.Epoch != s.epoch || s.isFenced(x.Connection) {
+	if m.fences(s, x.Epoch, x.Connection) {
 		return Outcome{Code: api.CodeFenced, Value: s.epoch}
 	}
 	c := s.consumers[x.Consumer]

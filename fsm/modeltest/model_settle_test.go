@@ -58,9 +58,10 @@ func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdic
 	case it.Action == api.ActionHold && m.version >= 4:
 		return m.checkHold(it)
 	case it.Action < api.ActionAck || it.Action > api.ActionExtend,
-		it.Action == api.ActionNack && (it.Reason < api.ReasonMessage || it.Reason > api.ReasonLeft),
+		it.Action == api.ActionNack && (it.Reason < api.ReasonMessage || it.Reason > api.ReasonReleased),
 		it.Action == api.ActionNack && it.Reason == api.ReasonAbandoned && m.version < 8,
 		it.Action == api.ActionNack && it.Reason == api.ReasonLeft && m.version < 9,
+		it.Action == api.ActionNack && it.Reason == api.ReasonReleased && m.version < 11,
 		it.Action == api.ActionNack && it.DelayMs > api.MaxRetryMillis:
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
@@ -98,7 +99,12 @@ func (m *Model) settleOne(msg *message, it api.SettleItem) {
 	case api.ActionReject:
 		e.destination, e.outcome, e.recorded = dead, failed, true
 	case api.ActionNack:
-		if msg.holder.queue.settings.Exclusive || msg.subqueue.group != "" {
+		q := msg.holder.queue
+		ordered := q.settings.Exclusive || msg.subqueue.group != ""
+		if it.Reason == api.ReasonReleased && it.DelayMs == 0 && q.settings.Exclusive && !q.keepsOrder() {
+			it.Reason = api.ReasonShutdown
+		}
+		if ordered {
 			switch it.Reason {
 			case api.ReasonAbandoned:
 				it.Reason = api.ReasonMessage
@@ -115,15 +121,18 @@ func (m *Model) settleOne(msg *message, it api.SettleItem) {
 			e.failed, e.outcome = true, failed
 		case api.ReasonDownstream:
 			e.outcome = downstream
-		case api.ReasonLeft:
+		case api.ReasonLeft, api.ReasonReleased: // the model has no quorum queues, whose retry type could delay a release
 			attempts := min(msg.attempts, msg.forgotten+uint32(len(msg.history))+1)
 			e.retryDelay = msg.expires == 0 && (m.version < 10 || attempts >= 3)
 			life := msg.expires - m.clock.SteadyMillis
-			e.stays = msg.expires != 0 && life < m.clock.WallMillis-msg.enqueued
+			e.stays = ordered || (msg.expires != 0 && life < m.clock.WallMillis-msg.enqueued)
 			if m.version >= 10 && attempts < 10 {
 				e.longest = 1000 << (2 * attempts) / 16
-			} else if m.version >= 10 && msg.expires != 0 && !e.stays && life < 3_600_000 && msg.holder.queue.nextLasts(msg) {
+			} else if m.version >= 10 && msg.expires != 0 && !e.stays && life < 3_600_000 && q.nextLasts(msg) {
 				e.stays, e.stepsAside = true, min(4000<<min(2*(attempts-10), 20), life/4)
+			}
+			if it.Reason == api.ReasonReleased {
+				e.longest = min(10*int64(attempts), 1000)
 			}
 		}
 	}
@@ -162,7 +171,7 @@ func (m *Model) unread(x *command.Unread) Outcome {
 // lookup returns the leased message of an item, or why the session does not have this
 // lease.
 func (m *Model) lookup(s *session, it api.SettleItem) (*message, api.Cause) {
-	q := m.queuesByID[it.Incarnation]
+	q := m.settledIn(it.Incarnation)
 	switch {
 	case it.Incarnation == 0 || it.Incarnation > m.lastID:
 		return nil, api.CauseUnknownToken
@@ -375,6 +384,7 @@ func (m *Model) settleAndPublish(s *session, x *command.Commit, parts []part, go
 	m.settleActions(s, x.Settles, api.ActionAck, api.ActionExtend, api.ActionHold)
 	m.startSubqueueCount()
 	position := got.Position
+	m.position = position
 	for i, p := range parts {
 		part := m.storeAll(p.to, p.drafts, position)
 		o.Items, o.Value = append(o.Items, part.Items...), o.Value+part.Value
@@ -422,7 +432,7 @@ func (m *Model) parts(x *command.Commit, c Command) (all []part, o Outcome) {
 		spread += m.fanOutSize(to, rest[:p.Count])
 		rest = rest[p.Count:]
 	}
-	if bytes > api.MaxOperationBytes {
+	if bytes > api.MaxMessageBytesV4 || (m.version < 11 && bytes > api.MaxOperationBytes) {
 		return nil, answer(api.CodeTooLarge)
 	}
 	if !affords(&m.work.fanOut, spread, m.bounds.FanOut) {

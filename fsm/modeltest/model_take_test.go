@@ -17,7 +17,7 @@ func (c *consumer) isTake() bool { return c.taker.User != "" }
 
 // take carries out a take. If it is repeated, it sends the leases again that still exist.
 func (m *Model) take(x *command.Take, run runner) Outcome {
-	if s := m.sessions[x.Session]; s != nil && !s.attached() && x.Epoch == s.epoch && !s.isFenced(x.Connection) &&
+	if s := m.sessions[x.Session]; s != nil && !s.attached() && !m.fences(s, x.Epoch, x.Connection) &&
 		x.Number > max(s.lastNumber, s.answered, x.AnsweredThrough) {
 		s.forgetResults(x.AnsweredThrough)
 		return busy(api.CauseWindow)
@@ -59,7 +59,7 @@ func (m *Model) takesLimit(q *queue) int {
 
 // startTake makes the take and delivers from its queue. The value of the outcome is its serial.
 func (m *Model) startTake(x *command.Take) Outcome {
-	q := m.queues[x.Queue]
+	q := m.awake(x.Queue)
 	switch {
 	case m.version < 3:
 		return answer(api.CodeUnsupported)

@@ -30,16 +30,24 @@ type Model struct {
 	exchanges  map[string]api.Exchange // without the standard ones
 	traffic    map[string][2]uint64    // messages in and out, by exchange
 	bindings   []binding
+	outlived   []binding // subscriptions of SNS whose queue was deleted
 	schedules  []*schedule
 	lastStored api.MessageID // the last message that a queue got
 	drops      dropCounts    // since the beginning, or since version 4
 	brake      brake
 
+	topicIDs     map[string][]dedupEntry // of the topics of SNS, by name
+	notification notification
+
+	kept     map[string]*kept // the histories of messages, by source
+	revision uint64           // of the users; 0: there are none
+	revoked  bool             // the user keeper has no rights
+
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order
 	timedEffects   []fsm.Effect          // effects of timers, in any order
 	answers        []fsm.Effect          // answers to requests, in any order
-	position       uint32                // first position that no command of the entry has
+	position       uint32                // first position of the current commit
 	endedSessions  []*session            // sessions that the entry ended
 	deadByTime     map[*queue][]*message // messages that timers moved to dead-letter queues
 	traced         []fsm.TraceEvent      // trace events of the machine
@@ -49,6 +57,7 @@ type Model struct {
 
 	work    work
 	arrived int // messages stored in the entry
+	keeps   int // messages that histories got in it
 
 	evictions, evictionsLossy int         // see overflow.go
 	shortfalls                []shortfall // in the order in which they were found
@@ -64,6 +73,7 @@ func New(group uint32, bounds fsm.Bounds) *Model {
 	return &Model{
 		group: group, version: command.VersionFirst, queues: map[string]*queue{}, topics: map[string]*topic{},
 		sessions: map[api.SessionID]*session{}, queuesByID: map[uint64]*queue{}, bounds: bounds,
+		topicIDs: map[string][]dedupEntry{}, kept: map[string]*kept{},
 	}
 }
 
@@ -168,10 +178,13 @@ type queue struct {
 	stored           amount        // messages stored in the current operation
 	freed            amount        // messages acked in it
 	readied          amount        // unique jobs that count as ready since then, besides the stored ones
-	readyBefore      amount        // ready messages before it
-	couldEvict       bool          // a message could be evicted before it
-	attemptSubqueues []*subqueue   // nil if the operation is not all or nothing; see countedSubqueues
-	newTenants       []string      // tenants of the messages that are stored in it
+	creditUntil      int64         // end of the wait for a growing consumer; 0: none
+	creditLapsed     bool
+	storedLimited    uint64      // the bytes of stored that count against MaxReadyBytes
+	readyBefore      amount      // ready messages before it
+	couldEvict       bool        // a message could be evicted before it
+	attemptSubqueues []*subqueue // nil if the operation is not all or nothing; see countedSubqueues
+	newTenants       []string    // tenants of the messages that are stored in it
 
 	delivered, redelivered, taken, copies  uint64
 	failed                                 uint64 // attempts
@@ -321,6 +334,12 @@ func (s *session) isFenced(connection uint32) bool {
 	return s.connection != 0 && s.connection != connection
 }
 
+// fences reports whether a command may not use a session. With users, only the connection of its last attach may.
+func (m *Model) fences(s *session, epoch uint64, connection uint32) bool {
+	unproved := m.revision > 0 && (s.epoch == 0 || s.connection != connection)
+	return epoch != s.epoch || s.isFenced(connection) || unproved
+}
+
 // sessionList returns the sessions in the order in which they were created. The model must
 // not depend on the order of a map.
 func (m *Model) sessionList() []*session {
@@ -365,18 +384,18 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(*q.version, now),
 		Delivered: q.delivered, OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
 		Rules: onlyIf(q.options.rules != api.QueueRules{}, new(q.options.rules)), OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
-		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
+		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()), Dormant: q.lifetime.dormant,
 	}
 	i.Redelivered, i.Taken, i.Copies, i.Failed = q.redelivered, q.taken, q.copies, q.failed
 	i.Groups, i.GroupsParked = q.groups()
 	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set || (*q.version >= 5 && q.options.labels[vhost.DeclarationLabel] != "") {
-		i.UnreadyBytes = q.bytes() - q.readyUse().bytes
+		i.UnreadyBytes = q.bytes() - q.readyBytes()
 	}
 	i.UniqueIDs, _ = q.countJobs()
 	i.Replaced, i.AMQPDeclaration = q.replaced, q.options.labels[vhost.DeclarationLabel]
 	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set {
 		refused := onlyIf(q.refusesForLetters(), q.withRefused(amount{}))
-		i.RefusedLetters, i.RefusedBytes = refused.messages, refused.bytes
+		i.RefusedLetters, i.RefusedBytes, i.UncountedBytes = refused.messages, refused.bytes, q.readyBytes()-q.readyUse().bytes
 	}
 	for _, msg := range q.messages {
 		i.ForwardedLetters += onlyIf(msg.origin != nil, uint64(1))

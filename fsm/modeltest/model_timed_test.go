@@ -214,6 +214,7 @@ func (m *Model) earliest() (do func()) {
 	}
 	for _, q := range m.queueList() {
 		consider(q.firstRetry(), 4, int64(q.id), func() { m.retryNow(q) })
+		consider(q.creditUntil, 18, int64(q.id), func() { q.creditUntil, q.creditLapsed = 0, true })
 		consider(q.pace.due, 17, int64(q.id), func() { m.endInterval(q) })
 		if b := q.breaker; b != nil {
 			consider(b.until, 6, int64(q.id), func() { m.endPause(b) })

@@ -63,6 +63,7 @@ func (m *Model) fanOut(t *topic, d Draft, id api.MessageID) (v api.Verdict, queu
 		into = append(into, q)
 	}
 	t.published++
+	m.keepFor(t.name, d, id)
 	if len(into) == 0 {
 		m.count(nil, api.DropUnroutable)
 	}

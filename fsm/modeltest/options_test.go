@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -154,6 +155,9 @@ func (g *generator) options(t *rapid.T) (o api.QueueOptions) {
 	}
 	if percent(t, "rules") < 60 {
 		o.Rules = g.rules(t)
+	}
+	if o.Rules.MaxReadyBytes.Set && percent(t, "limit of bodies") < 50 {
+		o.Labels = append(o.Labels, api.Label{Name: vhost.DeclarationLabel, Value: bodyLimit})
 	}
 	switch p := percent(t, "target"); {
 	case p < 35:

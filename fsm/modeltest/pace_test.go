@@ -11,6 +11,10 @@ import (
 type pace struct {
 	every, due, until int64
 	spent             uint64 // the queue has a token for each ack beyond this number
+
+	// overlooked is set from the detach of a consumer until the next delivery. Before the brake, the machine does not
+	// look then for retries that have waited behind a message of that consumer's group.
+	overlooked bool
 }
 
 func (m *Model) setPace(x *command.Pace) Outcome {

@@ -94,7 +94,7 @@ func newHistory(t *rapid.T, c *coverage) *history {
 	m := New(group, b)
 	h := &history{
 		cover: c, model: m, state: bounded(fsm.New(group), b), replica: bounded(fsm.New(group), b), bounds: b,
-		generate: &generator{m: m, newest: choose(t, "newest version", command.VersionFirst, 2, 3, 4, 5, 6, 7, 8, 9, command.VersionCurrent)},
+		generate: &generator{m: m, newest: choose(t, "newest version", command.VersionFirst, 2, 3, 4, 5, 6, 7, 8, 9, 10, command.VersionCurrent)},
 		clock:    command.Clock{WallMillis: 1_000_000},
 	}
 	h.trace()
@@ -174,7 +174,7 @@ func (h *history) apply(t *rapid.T, commands []Command) {
 
 // compare compares all visible parts of the state.
 func (h *history) compare(t *rapid.T) {
-	for _, check := range []func(*Model, fsm.State) error{same, checkBooks, checkDeadlines, checkExplanations} {
+	for _, check := range []func(*Model, fsm.State) error{same, sameIDs, checkBooks, checkDeadlines, checkExplanations} {
 		if err := check(h.model, h.state); err != nil {
 			t.Fatalf("after entry %d: %v\n%s", h.index, err, h.lastEntries())
 		}

@@ -20,7 +20,7 @@ var kinds = map[command.Kind]string{
 	command.KindExchangeCreate: "exchange create", command.KindExchangeDelete: "exchange delete", command.KindBind: "bind", command.KindUnbind: "unbind",
 	command.KindQueueTouch: "touch", command.KindRoute: "route", command.KindSchedule: "schedule", command.KindScheduleTick: "schedule tick",
 	command.KindProcessEnded: "process ended", command.KindQueueChange: "change", command.KindPace: "pace", command.KindBrake: "brake",
-	command.KindExchangeRelabel: "exchange relabel",
+	command.KindExchangeRelabel: "exchange relabel", command.KindKeep: "keep",
 }
 
 // codes has the result codes of commands: all except Unsupported, which only nodes return,

@@ -59,6 +59,7 @@ func (g *generator) draft(t *rapid.T, i uint64) Draft {
 	}
 	content := binary.BigEndian.AppendUint64(nil, g.unique<<8|i)
 	d := Draft{Content: append(content, make([]byte, pick(t, 0, 40, "body"))...)}
+	d.Trace = choose(t, "header", "", "", "", "t0")
 	g.attribute(t, &d)
 	replyTo := ""
 	if percent(t, "reply to") < 5 {

@@ -34,7 +34,7 @@ func (q *queue) withRefused(a amount) amount {
 	if q.options.forwards() {
 		for _, msg := range q.dlq.messages {
 			if msg.countsAsRefused() {
-				a = amount{a.messages + 1, a.bytes + msg.size()}
+				a = amount{a.messages + 1, a.bytes + q.limitedBytes(msg.draft)}
 			}
 		}
 	}

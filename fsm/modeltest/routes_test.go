@@ -14,7 +14,6 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/routed"
-	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
 // The model of routed messages, and their generator. A history compares fewer words than an entry may.
@@ -39,11 +38,13 @@ func (m *Model) route(x *command.Route, c Command, got fsm.Result) Outcome {
 // addressFault returns why a message cannot enter its exchange. Without an address it has none.
 func (m *Model) addressFault(d Draft) api.Verdict {
 	switch e, exists := m.exchange(d.Address.Exchange); {
-	case d.Address.Exchange == "", d.Address.DeadLetter:
+	case d.Address.Exchange == "", d.Address.DeadLetter && !exists:
 	case !exists:
 		return api.Verdict{Code: api.CodeNotFound, Cause: api.CauseNoExchange}
-	case e.Internal:
+	case e.Internal && !d.Address.DeadLetter:
 		return api.Verdict{Code: api.CodeDenied}
+	default:
+		return m.markFault(d.Address)
 	}
 	return api.Verdict{}
 }
@@ -52,7 +53,7 @@ func (m *Model) addressFault(d Draft) api.Verdict {
 // and the others.
 func (m *Model) destinations(d Draft) (delayed, others []*queue) {
 	a := d.Address
-	if m.addressFault(d).Code != api.CodeOK {
+	if m.addressFault(d).Code != api.CodeOK || a.Mark == routed.Filtered {
 		return nil, nil
 	}
 	all, direct := a.Keys, a.Keys
@@ -61,7 +62,7 @@ func (m *Model) destinations(d Draft) (delayed, others []*queue) {
 	}
 	for _, q := range m.queueList() {
 		switch {
-		case q.dlq == nil, slices.Contains(a.Except, q.name):
+		case q.dlq == nil, q.lifetime.dormant, slices.Contains(a.Except, q.name):
 		case slices.Contains(direct, q.name):
 			others = append(others, q)
 		case slices.Contains(all, q.name):
@@ -95,7 +96,7 @@ func (m *Model) reach(name string, keys []string, alsoDelayed bool, seen map[str
 		if b.toExchange {
 			queues = append(queues, m.reach(b.destination, keys, alsoDelayed, seen)...)
 		} else {
-			queues = append(queues, b.destination)
+			queues = append(queues, m.queueOf(b))
 		}
 	}
 	if !matched {
@@ -152,6 +153,13 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 	if v := m.addressFault(d); v.Code != api.CodeOK {
 		return v, 0
 	}
+	if d.Address.Mark != routed.Unmarked {
+		return m.storeMarked(d, id)
+	}
+	return m.storeCopies(d, id)
+}
+
+func (m *Model) storeCopies(d Draft, id api.MessageID) (verdict api.Verdict, copies uint64) {
 	m.toTopic = false
 	delayed, _ := m.destinations(d)
 	all := m.allDestinations(d)
@@ -159,7 +167,8 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 		return api.Verdict{Code: api.CodeBusy, Cause: api.CauseRoom}, 0
 	}
 	verdict.Code = api.CodeUnroutable
-	if len(all) == 0 {
+	lacksQueue := m.lacksQueue(d)
+	if len(all) == 0 && (!lacksQueue || d.Address.DeadLetter) && d.Address.Mark != routed.Further {
 		m.count(nil, m.whyUnrouted(d))
 	}
 	for _, q := range all {
@@ -167,7 +176,10 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 		if d.Address.DelayIfDelayed && !slices.Contains(delayed, q) {
 			own.Delay = 0
 		}
-		v, _ := m.storeMessage(target{queue: q}, own, id)
+		if m.awaitsDeliveryTime(q, own) {
+			own.Delay, own.DeliverAt = 0, uint64(d.DeliveryTime)
+		}
+		v, _ := m.storeMessage(m.copyTarget(q, d), own, id)
 		if v.Code == api.CodeOK {
 			copies++
 		}
@@ -188,17 +200,25 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 			verdict = v
 		}
 	}
-	m.countTraffic(d.Address.Exchange, copies)
+	if lacksQueue {
+		m.count(nil, api.DropNoQueue)
+	}
+	m.keepRouted(d, id, verdict, copies)
+	m.countTraffic(d.Address, copies)
 	return verdict, copies
 }
 
 // countTraffic replaces the map, so that an attempt leaves no trace in the model that it was copied from.
-func (m *Model) countTraffic(exchange string, copies uint64) {
+func (m *Model) countTraffic(a routed.Address, copies uint64) {
+	exchange, in := a.Exchange, uint64(1)
+	if a.Mark == routed.Further {
+		in = 0
+	}
 	if _, exists := m.exchange(exchange); exists && m.version >= 6 {
 		before := m.traffic
 		m.traffic = map[string][2]uint64{}
 		maps.Copy(m.traffic, before)
-		m.traffic[exchange] = [2]uint64{before[exchange][0] + 1, before[exchange][1] + copies}
+		m.traffic[exchange] = [2]uint64{before[exchange][0] + in, before[exchange][1] + copies}
 	}
 }
 
@@ -206,14 +226,14 @@ func (m *Model) countTraffic(exchange string, copies uint64) {
 func (m *Model) lacksRoom(all []*queue, d Draft) bool {
 	reserved := 0
 	for _, q := range all {
-		if m.checkID(target{queue: q}, d).Code != api.CodeOK {
+		if m.checkID(m.copyTarget(q, d), d).Code != api.CodeOK {
 			continue
 		}
 		v, repeats := m.checkRepeat(q, d)
 		if repeats && v.Code == api.CodeOK {
 			reserved--
 		}
-		if repeats || q.neverHolds(d.Size) || m.refusesPublish(q, d.Size) != api.CauseNone {
+		if repeats || q.neverHolds(d.Size) || m.refusesPublish(q, q.limitedBytes(d)) != api.CauseNone {
 			continue
 		}
 		switch cause, drops := m.refuses(q, d, reserved); cause {
@@ -272,16 +292,19 @@ func (g *generator) address(t *rapid.T, drafts []Draft) (count uint32, messages 
 			a = g.newAddress(t)
 		}
 		drafts[i].Address = a
-		messages = wire.AppendBytes(messages, append(a.AppendTo(nil), drafts[i].Record...))
+		g.addDeliveryTime(t, &drafts[i])
 	}
-	return uint32(len(drafts)), messages
+	return routedRecords(drafts)
 }
 
 func (g *generator) newAddress(t *rapid.T) routed.Address {
 	a := routed.Address{DelayIfDelayed: percent(t, "delay if delayed") < 60, DeadLetter: percent(t, "dead letter") < 15}
 	switch p := percent(t, "exchange"); {
 	case p < 50 && len(g.m.bindings) > 0:
-		a.Exchange = choose(t, "binding", g.m.bindings...).source
+		b := choose(t, "binding", g.m.bindings...)
+		if a.Exchange = b.source; b.isSubscription() {
+			a.Keys = []string{b.key}
+		}
 	case p < 60:
 		a.Exchange = g.exchangeName(t)
 	}

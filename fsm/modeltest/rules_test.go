@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -19,11 +20,23 @@ import (
 type lifetime struct {
 	owner    *session
 	consumed bool  // it is auto-delete, and has had a consumer
+	dormant  bool  // it has lost its last consumer, and stays for its delayed messages
+	amended  bool  // by an operator, while it was dormant
 	overdue  bool  // it waits for its dead letters
 	endsAt   int64 // lease clock; 0: no timer
 }
 
 func (q *queue) renew() { q.lifetime.overdue, q.lifetime.endsAt = false, 0 }
+
+func (q *queue) hasDelayed() bool {
+	return slices.ContainsFunc(q.messages, func(msg *message) bool { return msg.status == scheduled && !msg.successor })
+}
+
+// awake returns the queue of a name, or nil if it is missing or dormant.
+func (m *Model) awake(name string) *queue {
+	q := m.queues[name]
+	return onlyIf(q != nil && !q.lifetime.dormant, q)
+}
 
 func (q *queue) noteConsumer() {
 	q.lifetime.consumed = q.options.rules.AutoDelete
@@ -75,6 +88,7 @@ func (q *queue) refusesRules(next api.QueueRules) api.Code {
 func (q *queue) setOptions(o options) {
 	if was := q.options.rules; o.rules.AutoDelete != was.AutoDelete || o.rules.ExpiresAfterMs != was.ExpiresAfterMs {
 		q.lifetime.consumed = q.lifetime.consumed && o.rules.AutoDelete
+		q.lifetime.dormant = q.lifetime.dormant && o.rules.AutoDelete
 		q.renew()
 	}
 	if o.rules.DispatchQuota != q.options.rules.DispatchQuota {
@@ -162,6 +176,11 @@ func (m *Model) endUnused(q *queue) {
 		q.lifetime.overdue, q.lifetime.endsAt = true, 0
 		return
 	}
+	if r := q.options.rules; m.version >= 11 && q.lifetime.consumed && !r.Owned && q.hasDelayed() {
+		m.disconnect(q)
+		q.lifetime = lifetime{dormant: true, endsAt: onlyIf(r.ExpiresAfterMs > 0, m.clock.LeaseMillis+int64(r.ExpiresAfterMs))}
+		return
+	}
 	m.removePair(q, "because it was unused")
 }
 
@@ -173,10 +192,30 @@ func (msg *message) isLimited() bool {
 func (q *queue) readyUse() (a amount) {
 	for _, msg := range q.messages {
 		if msg.isLimited() {
-			a = amount{a.messages + 1, a.bytes + msg.size()}
+			a = amount{a.messages + 1, a.bytes + q.limitedBytes(msg.draft)}
 		}
 	}
 	return a
+}
+
+func (q *queue) readyBytes() (n uint64) {
+	for _, msg := range q.messages {
+		n += onlyIf(msg.isLimited(), msg.size())
+	}
+	return n
+}
+
+const bodyLimit = `{"x-max-length-bytes":50}`
+
+// limitedBytes returns the bytes of a message that count against MaxReadyBytes.
+func (q *queue) limitedBytes(d Draft) uint64 {
+	return d.Size - onlyIf(*q.version >= 11 && q.options.labels[vhost.DeclarationLabel] == bodyLimit, d.headers)
+}
+
+// remembered returns a message as a queue stores it.
+func (m *Model) remembered(d Draft) Draft {
+	d.headers = onlyIf(m.version >= 11, d.headers)
+	return d
 }
 
 // beyondAwaited returns the part of the ready messages for which the awaited consumers had no credit.
@@ -200,7 +239,8 @@ func (q *queue) readyLimitAt(a amount) api.Cause {
 }
 
 func (q *queue) overfull() bool {
-	return !q.options.rules.RefuseWhenFull && !slices.ContainsFunc(q.consumers, (*consumer).awaited) && q.readyLimitAt(q.readyUse()) != api.CauseNone
+	return !q.options.rules.RefuseWhenFull && !slices.ContainsFunc(q.consumers, (*consumer).awaited) && !q.awaitsCredit() &&
+		q.readyLimitAt(q.readyUse()) != api.CauseNone
 }
 
 // refusesReady returns the limit of ready messages at which a queue refuses a message. In an operation
@@ -218,7 +258,7 @@ func (m *Model) readyUse(q *queue) amount {
 	if !m.attempting {
 		return q.beyondAwaited(q.readyUse())
 	}
-	return amount{q.readyBefore.messages + q.stored.messages + q.readied.messages, q.readyBefore.bytes + q.stored.bytes + q.readied.bytes}
+	return amount{q.readyBefore.messages + q.stored.messages + q.readied.messages, q.readyBefore.bytes + q.storedLimited + q.readied.bytes}
 }
 
 // trim delivers and drops the messages above the limits of a queue, as many as the entry may.
@@ -226,6 +266,7 @@ func (m *Model) trim(q *queue, deliver func(*queue)) {
 	if q.overfull() {
 		deliver(q)
 	}
+	m.reviewCreditWait(q)
 	if limit := q.options.rules.MaxReady; m.limitsTrims(q) && limit.Set && int(q.readyUse().messages)-q.arrived > 2*int(limit.Max)+1 {
 		q.arrived = 0
 	}
@@ -262,7 +303,7 @@ func (m *Model) enforceRules(of map[uint64][]fsm.Effect) (err error) {
 		switch l, after := &q.lifetime, int64(q.options.rules.ExpiresAfterMs); {
 		case q.running() > 0:
 			q.noteConsumer()
-		case l.consumed || l.overdue:
+		case l.consumed || l.overdue || (l.dormant && !q.hasDelayed() && (!l.amended || len(q.messages) == 0)):
 			m.endUnused(q)
 		case after > 0 && l.endsAt == 0:
 			l.endsAt = m.clock.LeaseMillis + after
@@ -279,7 +320,7 @@ func (q *queue) priorityOf(d Draft) uint8 {
 	case d.Priority == nil:
 		return 0
 	default:
-		return min(*d.Priority, uint8(highest.Max))
+		return min(max(*d.Priority, d.High), q.highestPriority())
 	}
 }
 

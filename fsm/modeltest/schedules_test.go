@@ -145,7 +145,7 @@ func (m *Model) publishScheduled(x *schedule, due int64, lastHeader string, posi
 	d := x.draft
 	d.Record = withChecksum(d, headers)
 	d.Content = append([]byte(headers), d.Content...) // a window compares the headers too
-	d.Size = uint64(len(d.Content))
+	d.Size, d.headers = uint64(len(d.Content)), uint64(len(headers))
 	to, _ := m.target(x.Target)
 	o := m.storeEach(to, []Draft{d}, position, api.StopNever)
 	switch v := &o.Items[0]; v.Code {

@@ -73,7 +73,7 @@ func (m *Model) checkID(to target, d Draft) api.Verdict {
 	if q := to.queue; q != nil && q.job(d) != nil && (!q.options.rules.UniqueReplace || v.Code == api.CodeConflict) {
 		return api.Verdict{}
 	}
-	return v
+	return to.byIDAlone(v)
 }
 
 // checkRepeat returns the verdict of a duplicate or a replacement. It is false if the message needs a place.
@@ -83,16 +83,16 @@ func (m *Model) checkRepeat(q *queue, d Draft) (v api.Verdict, repeats bool) {
 		return v, false
 	}
 	v.FirstIndex, v.FirstPosition = old.id.Index, old.id.Position
-	growth := less(d.Size, old.size())
+	growth, limitedGrowth := less(d.Size, old.size()), less(q.limitedBytes(d), q.limitedBytes(old.draft))
 	full := growth > 0 && q.neverHolds(q.bytes()+growth)
 	switch cause := m.subqueueCause(q, d); {
 	case !rules.UniqueReplace:
 		v.Code = api.CodeDuplicate
-	case growth > 0 && (q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size})):
+	case growth+limitedGrowth > 0 && (q.neverHolds(d.Size) || m.neverReady(q, amount{1, q.limitedBytes(d)})):
 		v = api.Verdict{Code: api.CodeTooLarge}
 	case cause != api.CauseNone:
 		v = api.Verdict{Code: api.CodeBusy, Cause: cause}
-	case growth > 0 && rules.RefuseWhenFull && !rules.MaxReadyBytes.Allows(m.readyUse(q).bytes+growth),
+	case limitedGrowth > 0 && rules.RefuseWhenFull && !rules.MaxReadyBytes.Allows(m.readyUse(q).bytes+limitedGrowth),
 		full && q.settings.Overflow != api.OverflowDropNew:
 		v = api.Verdict{Code: api.CodeBusy, Cause: api.CauseBytes}
 	case full:
@@ -111,7 +111,7 @@ func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) 
 		return
 	}
 	old, msg := q.job(d), m.newMessage(q, d, id)
-	q.countReady(old, d.Size)
+	q.countReady(old, q.limitedBytes(d))
 	msg.seq, msg.subqueue, msg.lastToken, msg.lastEnd = old.seq, q.subqueueOf(d), old.lastToken, old.lastEnd
 	if old.successor {
 		m.hold(msg)
@@ -125,6 +125,7 @@ func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) 
 	q.messages[slices.Index(q.messages, old)] = msg
 	q.published, q.replaced = q.published+1, q.replaced+1
 	m.countArrival(q, id)
+	m.keepFor(q.name, d, id)
 	m.drop(q, api.DropReplaced, 1)
 	*m.evictionCount(q)--
 	q.prune()
@@ -134,7 +135,7 @@ func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) 
 // countReady counts a job as ready and as having a size, until the end of an operation that is all or nothing.
 func (q *queue) countReady(msg *message, size uint64) {
 	if msg.countsReady {
-		q.readied.bytes += less(size, msg.size())
+		q.readied.bytes += less(size, q.limitedBytes(msg.draft))
 		return
 	}
 	msg.countsReady = true
@@ -174,7 +175,7 @@ func (m *Model) releaseSuccessor(q *queue, first *message) {
 	if msg.delayed && !msg.request && msg.expires != 0 {
 		msg.expires += max(0, m.clock.SteadyMillis-msg.at)
 	}
-	q.countReady(msg, msg.size())
+	q.countReady(msg, q.limitedBytes(msg.draft))
 	if (msg.delayed && msg.at <= m.clock.SteadyMillis) || (!msg.delayed && msg.at <= m.clock.WallMillis) {
 		m.endDelay(q, msg)
 	}

@@ -97,6 +97,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 		await(q.nextToken(m.clock.LeaseMillis))
 		await(q.reservation.until)
 		await(q.pace.due)
+		await(q.creditUntil)
 		due = earlier(due, q.lifetime.endsAt)
 		if q.overfull() && !m.limitsTrims(q) {
 			due = max(1, m.clock.LeaseMillis)
@@ -104,6 +105,11 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 	}
 	for _, t := range m.topics {
 		for _, e := range t.window.entries {
+			await(e.until)
+		}
+	}
+	for _, ids := range m.topicIDs {
+		for _, e := range ids {
 			await(e.until)
 		}
 	}
@@ -133,6 +139,11 @@ func (m *Model) waitsFor(wall bool) (due int64) {
 		}
 		if _, at := q.nextLetter(); !wall {
 			due = earlier(due, at)
+		}
+	}
+	for _, k := range m.kept {
+		if !wall {
+			due = earlier(due, k.due())
 		}
 	}
 	for _, s := range m.sessions {

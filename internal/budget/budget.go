@@ -32,6 +32,7 @@ type Budget struct {
 	Deliveries  Pool // messages for clients, until the socket has taken them
 	Letters     Pool // dead letters that the node forwards
 	Compression Pool // encoders, decoders and buffers of the connections to other nodes
+	Filters     Pool // the parsed subscriptions of SNS topics, a cache
 
 	// Large messages have their own pools, so that no small one waits behind them.
 	LargeIn    Pool // from before they are read until they are answered
@@ -56,7 +57,7 @@ type Options struct {
 const (
 	connectionsPart = 2
 	transitPart     = 8  // each of Publishes, Deliveries, LargeIn and LargeOut
-	briefPart       = 16 // each of Requests, Outputs and Compression
+	briefPart       = 16 // each of Requests, Outputs, Compression and Filters
 	lettersPart     = 32 // each of Letters and LargeReads
 	// latePart is kept for the connections that come when the node is full.
 	latePart = 32
@@ -78,6 +79,7 @@ func New(o Options) *Budget {
 	b.LargeOut.setLimit(max(memory/transitPart, poolMin))
 	b.Requests.setLimit(max(memory/briefPart, poolMin))
 	b.Outputs.setLimit(max(memory/briefPart, poolMin))
+	b.Filters.setLimit(max(memory/briefPart, poolMin))
 	b.Compression.setLimit(max(memory/briefPart, 2*poolMin))
 	b.LargeReads.setLimit(max(memory/lettersPart, poolMin))
 	b.Letters.setLimit(max(memory/lettersPart, poolMin))
@@ -90,7 +92,7 @@ func (b *Budget) Pools() map[string]*Pool {
 	return map[string]*Pool{
 		"connections": &b.Connections, "publishes": &b.Publishes, "requests": &b.Requests,
 		"outputs": &b.Outputs, "deliveries": &b.Deliveries, "letters": &b.Letters, "compression": &b.Compression,
-		"large_in": &b.LargeIn, "large_out": &b.LargeOut, "large_reads": &b.LargeReads,
+		"large_in": &b.LargeIn, "large_out": &b.LargeOut, "large_reads": &b.LargeReads, "filters": &b.Filters,
 	}
 }
 

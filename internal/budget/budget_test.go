@@ -212,11 +212,40 @@ func TestAHeapNearItsAlarmIsSampledSooner(t *testing.T) {
 	s := join(b, false)[0]
 	b.NoteHeap(Heap{Live: 100 * mib, Limit: b.Memory})
 	require.Greater(t, b.HeapSteady(), updateMax)
+	b.NoteHeap(Heap{Live: 760 * mib, Limit: b.Memory, Early: true})
 	connections := b.Connections.Limit()
+	b.Connections.Open(nil).Force(10 * mib)
 	b.NoteHeap(Heap{Live: 760 * mib, Limit: b.Memory, Early: true})
 	require.Equal(t, updateMin, b.HeapSteady())
 	require.Equal(t, updateMin, s.Update(Usage{FreeDisk: plenty}), "the counts must be as new as the heap")
 	require.Equal(t, connections, b.Connections.Limit(), "the reserve for connections is not renewed sooner")
+}
+
+// Both take from the same free heap, also between two regular samples.
+func TestNewConnectionsAndNewMessagesDoNotCountOnTheSameHeap(t *testing.T) {
+	idle := Heap{Live: 40 * mib, Limit: 128 * mib}
+	start := func() (*Budget, *Share) {
+		b := New(Options{Memory: idle.Limit})
+		s := join(b, false)[0]
+		b.NoteHeap(idle)
+		return b, s
+	}
+	t.Run("connections first", func(t *testing.T) {
+		b, s := start()
+		before, connections := s.HeapRoom(0), b.Connections.Open(nil)
+		connections.Force(40 * mib)
+		require.Equal(t, before-40*mib, s.HeapRoom(0))
+		b.NoteHeap(Heap{Live: idle.Live + 40*mib, Limit: idle.Limit})
+		require.Equal(t, before-40*mib, s.HeapRoom(0), "a sample that has them counts them once")
+		connections.Close()
+		require.Equal(t, before-40*mib, s.HeapRoom(0), "only a sample shows that their memory is free")
+	})
+	t.Run("messages first", func(t *testing.T) {
+		b, _ := start()
+		before := b.Connections.Limit()
+		b.NoteHeap(Heap{Live: idle.Live + 40*mib, Limit: idle.Limit, Early: true})
+		require.Less(t, b.Connections.Limit(), before-35*mib)
+	})
 }
 
 func TestABriefPeakLeavesNoAlarmInAHeapThatRestsBelowIt(t *testing.T) {

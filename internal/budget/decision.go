@@ -125,7 +125,8 @@ type heapState struct {
 
 type connectionsState struct {
 	limit     int64
-	displaced bool // since the limit was set; that may have hit the only connection whose publish rested
+	used      int64 // at the last sample of the heap
+	displaced bool  // since the limit was set; that may have hit the only connection whose publish rested
 }
 
 type replicaState struct {
@@ -213,11 +214,12 @@ func (m *measurements) heapAfter(last heapState, marks heapMarks) heapState {
 }
 
 // connectionsAfter gives connections the memory that is free below the heap's alarm, and a reserve for late ones.
-// That reserve is renewed only by a regular sample, and not during the alarm.
+// That reserve is renewed only by a regular sample, and not during the alarm. An early sample only lowers the limit,
+// because messages may have taken the free memory.
 func (m *measurements) connectionsAfter(last connectionsState, wasHigh bool, marks heapMarks) connectionsState {
 	displaced := last.displaced || m.displaced
-	if m.Memory == 0 || wasHigh || m.heap.Early {
-		return connectionsState{last.limit, displaced}
+	if m.Memory == 0 || wasHigh {
+		return connectionsState{last.limit, m.connections, displaced}
 	}
 	free, late, most := marks.high-m.heap.Live, m.Memory/latePart, m.Memory/connectionsPart
 	// The blocked publishers of a large backlog must not raise the alarm, so they are displaced earlier.
@@ -226,7 +228,11 @@ func (m *measurements) connectionsAfter(last connectionsState, wasHigh bool, mar
 			most = last.limit
 		}
 	}
-	return connectionsState{limit: min(limitFor(m.connections+max(0, free)+late), most)}
+	limit := min(limitFor(m.connections+max(0, free)+late), most)
+	if m.heap.Early {
+		return connectionsState{min(limit, last.limit), m.connections, displaced}
+	}
+	return connectionsState{limit: limit, used: m.connections}
 }
 
 // replicaAfter returns the state of the updated replica. The limits of its dispatcher and the node's own alarms

@@ -1,5 +1,5 @@
-// Package feed decides whether a subscription, dead-letter target, binding, alternate exchange or
-// schedule is stopped, and words the warning about it.
+// Package feed decides whether a subscription, dead-letter target, binding, alternate exchange,
+// schedule or history is stopped, and words the warning about it.
 //
 // Each of these feeds puts messages somewhere with the rights of its owner, and stops while the owner
 // lacks one. The package has no state. Results of the state machine depend on Stops, Lasts and Succession, so a
@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Feed is one of the five types that follow.
+// Feed is one of the seven types that follow.
 type Feed interface {
 	allows(rules *access.Rules, user string) bool
 	describe(owner string) (kind, string)
@@ -42,6 +42,21 @@ func Lasts(f Feed, owner string, rules *access.Rules) bool {
 		return false
 	}
 	return !Stops(f, owner, rules)
+}
+
+// IsOrphan reports whether a restore passes a feed to the built-in administrator: it worked with the saved users,
+// and its owner is missing now. A schedule stays stopped, or a rehearsal would run jobs. So does a dead-letter
+// exchange that would then reach further queues.
+func IsOrphan(f Feed, owner string, saved, now *access.Rules) bool {
+	switch f := f.(type) {
+	case Schedule:
+		return false
+	case Target:
+		if f.Route.Set && !Lasts(f, owner, saved) {
+			return false
+		}
+	}
+	return now.User(owner) == nil && Stops(f, owner, now) && !Stops(f, owner, saved)
 }
 
 // Subscription copies messages from a topic.
@@ -138,6 +153,17 @@ func (b Binding) describe(owner string) (kind, string) {
 	return binding, fmt.Sprintf("%s to %s %s (key %q, owner %s)", b.Source, to, b.Destination, b.Key, owner)
 }
 
+// Redrive passes the messages for the missing queue of an SNS subscription to the queue of its RedrivePolicy.
+type Redrive struct{ Topic, Queue, To string }
+
+func (r Redrive) allows(rules *access.Rules, user string) bool {
+	return rules.May(user, access.ToQueue, r.To)
+}
+
+func (r Redrive) describe(owner string) (kind, string) {
+	return binding, fmt.Sprintf("%s to queue %s (RedrivePolicy for %s, owner %s)", r.Topic, r.To, r.Queue, owner)
+}
+
 // Alternate passes the messages that match no binding of an exchange to another exchange.
 type Alternate struct{ Exchange, To string }
 
@@ -158,6 +184,17 @@ func (s Schedule) describe(owner string) (kind, string) {
 	return schedule, fmt.Sprintf("%s to %s (owner %s)", s.Name, s.To, owner)
 }
 
+// History keeps the messages of a queue, topic or exchange.
+type History struct{ Source string }
+
+func (h History) allows(rules *access.Rules, user string) bool {
+	return rules.May(user, access.Manage, h.Source) && rules.May(user, access.Consume, h.Source)
+}
+
+func (h History) describe(owner string) (kind, string) {
+	return history, fmt.Sprintf("%s%s (owner %s)", h.Source, api.HistorySuffix, owner)
+}
+
 type kind int
 
 const (
@@ -166,6 +203,7 @@ const (
 	binding
 	alternate
 	schedule
+	history
 )
 
 var kinds = [...]struct{ name, effect, remedy string }{
@@ -177,12 +215,13 @@ var kinds = [...]struct{ name, effect, remedy string }{
 	alternate: {"alternate exchange", "get no further messages",
 		"create its exchange again as another user (ferry exchange create NAME --alternate ALTERNATE --if-missing)"},
 	schedule: {"schedule", "publish no further messages", "resume it as another user (ferry cron resume NAME)"},
+	history:  {"message history", "miss all new messages", "set its age again as another user (ferry keep NAME --for AGE)"},
 }
 
 // namedMax is the number of feeds of each kind that a Warning names.
 const namedMax = 50
 
-// Warning lists feeds that stop. The zero value is empty.
+// Warning lists feeds that stop, or get another owner. The zero value is empty.
 type Warning [len(kinds)]struct {
 	count int
 	lines []string
@@ -190,9 +229,13 @@ type Warning [len(kinds)]struct {
 
 // Check adds a feed if the rules stop it.
 func (w *Warning) Check(f Feed, owner string, rules *access.Rules) {
-	if !Stops(f, owner, rules) {
-		return
+	if Stops(f, owner, rules) {
+		w.Add(f, owner)
 	}
+}
+
+// Add adds a feed.
+func (w *Warning) Add(f Feed, owner string) {
 	k, line := f.describe(owner)
 	if w[k].count++; w[k].count <= namedMax {
 		w[k].lines = append(w[k].lines, line)
@@ -202,16 +245,32 @@ func (w *Warning) Check(f Feed, owner string, rules *access.Rules) {
 // Text returns the feeds by kind, with the effect and the way out, or "". Each line ends with a newline.
 // stop is the verb, such as "would stop and".
 func (w *Warning) Text(stop string) string {
+	return w.text(func(k int) (string, string) {
+		return stop + " " + kinds[k].effect, "to give one a new owner, " + kinds[k].remedy
+	})
+}
+
+// OrphansText is like Text, for the feeds of IsOrphan.
+func (w *Warning) OrphansText() string {
+	return w.text(func(int) (string, string) {
+		return "will go on with the owner " + access.AdminUser + ", in place of a user who is missing here",
+			"if its owner was removed on purpose after the backup, remove it too"
+	})
+}
+
+// text lists the feeds of each kind between two phrases.
+func (w *Warning) text(around func(k int) (effect, remedy string)) string {
 	var b strings.Builder
 	for k, found := range w {
 		if found.count == 0 {
 			continue
 		}
-		fmt.Fprintf(&b, "%s %s %s:\n  %s\n", api.Count(found.count, kinds[k].name), stop, kinds[k].effect, strings.Join(found.lines, "\n  "))
+		effect, remedy := around(k)
+		fmt.Fprintf(&b, "%s %s:\n  %s\n", api.Count(found.count, kinds[k].name), effect, strings.Join(found.lines, "\n  "))
 		if found.count > namedMax {
 			fmt.Fprintf(&b, "  and %d more\n", found.count-namedMax)
 		}
-		fmt.Fprintf(&b, "to give one a new owner, %s\n", kinds[k].remedy)
+		fmt.Fprintln(&b, remedy)
 	}
 	return b.String()
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -45,7 +46,9 @@ func NewSuccession(old, next *access.Rules, policies []access.Policy) *Successio
 // Passes reports whether a feed passes to the built-in administrator. declaration is the label
 // vhost.DeclarationLabel of its queue or exchange.
 func (s *Succession) Passes(f Feed, owner, declaration string) bool {
-	if owner == "" || declaration == "" || s.next.PolicyOwner(owner) == owner || (s.old != nil && s.old.PolicyOwner(owner) != owner) {
+	a, _ := f.(Alternate)
+	_, standard := api.StandardExchange(a.Exchange) // it follows policies without a declaration
+	if owner == "" || (declaration == "" && !standard) || s.next.PolicyOwner(owner) == owner || (s.old != nil && s.old.PolicyOwner(owner) != owner) {
 		return false
 	}
 	author := ""

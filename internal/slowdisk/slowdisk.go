@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// RequestWrites asks a node about its disk: Request -> Reply. Nodes up to 0.4.0 do not know it.
+// RequestWrites asks a node about its disk: Request -> Reply.
 const RequestWrites = "log-writes"
 
 // Request is the body of RequestWrites.

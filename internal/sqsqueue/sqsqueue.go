@@ -28,6 +28,15 @@ const (
 	TagLabel       = "sqs.tag."
 )
 
+// These labels name the queues that get a copy of each send, or the send itself, as in ElasticMQ.
+const (
+	CopyToLabel = AttributeLabel + "CopyTo"
+	MoveToLabel = AttributeLabel + "MoveTo"
+)
+
+// MaxForwards limits the sends that these labels cause for one request, because targets have targets.
+const MaxForwards = 16
+
 // FIFOSuffix ends the name of a FIFO queue.
 const FIFOSuffix = ".fifo"
 

@@ -107,17 +107,14 @@ func TestUnusedClusterKeepsAnonymousWhenItGetsTLS(t *testing.T) {
 
 func TestRestoreNeverOpensAClosedCluster(t *testing.T) {
 	t.Parallel()
-	backups := map[string]string{}
-	for name, args := range map[string][]string{"old": {"--machine-version", "1"}, "users": nil} {
-		c := startCluster(t, nodes.Options{Nodes: 1, Args: args})
-		c.createQueues("q")
-		c.store("q")
-		if name == "users" {
-			c.AddUser(c.t, "saved", "--look=q") // anonymous stays an administrator
-		}
-		backups[name] = filepath.Join(t.TempDir(), name)
-		c.ferry("backup", "create", backups[name]).ok(t)
-	}
+	// Both backups have the queue q with one message. The old one is of machine version 1, which has no users.
+	backups := map[string]string{"old": "testdata/version1.ferry", "users": filepath.Join(t.TempDir(), "users")}
+	open := startCluster(t, nodes.Options{Nodes: 1})
+	open.createQueues("q")
+	open.store("q")
+	open.AddUser(t, "saved", "--look=q") // anonymous stays an administrator
+	open.ferry("backup", "create", backups["users"]).ok(t)
+
 	c := startCluster(t, nodes.Options{Secure: true, Args: []string{"--tls", "accept"}})
 	c.AddUser(c.t, "present", "--look=q")
 	for _, x := range []struct{ backup, flag, user string }{{"old", "--access", "present"}, {"users", "--access=false", "present"}, {"users", "--access", "saved"}} {

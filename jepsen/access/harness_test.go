@@ -39,9 +39,6 @@ const (
 func thisBuild(t *testing.T) string     { return program(t, "FERRY_BINARY") }
 func releasedBuild(t *testing.T) string { return program(t, "FERRY_RELEASED") }
 
-// firstRelease returns a program that has neither TLS nor users.
-func firstRelease(t *testing.T) string { return nodestest.Release(t, 1) }
-
 func program(t *testing.T, variable string) string {
 	t.Helper()
 	path := os.Getenv(variable)
@@ -165,6 +162,12 @@ func startCluster(t *testing.T, o nodes.Options) *cluster {
 func (c *cluster) start() {
 	c.t.Helper()
 	require.NoError(c.t, c.Start(step(c.t)))
+	c.connect()
+}
+
+// connect dials as the administrator, and waits until all nodes are healthy voters.
+func (c *cluster) connect() {
+	c.t.Helper()
 	c.admin = dial(c.t, c.URL(0), c.Credentials())
 	require.NoError(c.t, c.Settled(step(c.t), c.admin))
 }

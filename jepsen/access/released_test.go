@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/server/secure"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {
@@ -30,7 +31,7 @@ func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {
 	n := c.Nodes()[0]
 	n.Use(thisBuild(t), nil)
 	c.restart(n)
-	c.awaitUsersPossible()
+	c.awaitNewestVersion()
 	old("health --http " + n.HTTP())
 	old("publish events after --subject a")
 	require.Contains(t, old("message browse work -o json"), "ready")
@@ -40,12 +41,12 @@ func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {
 	}
 }
 
-// awaitUsersPossible waits for the machine version that has users.
-func (c *cluster) awaitUsersPossible() {
+// awaitNewestVersion waits until a cluster of this build has raised its machine version.
+func (c *cluster) awaitNewestVersion() {
 	c.t.Helper()
-	await(c.t, patience, "machine version 2", func() bool {
+	await(c.t, patience, "the newest machine version", func() bool {
 		_, g, err := c.Leader(step(c.t), c.admin)
-		return err == nil && g.MachineVersion >= 2
+		return err == nil && g.VersionNote == ""
 	})
 }
 
@@ -54,7 +55,7 @@ func (c *cluster) restartAsLeader(n *nodes.Node) {
 	c.t.Helper()
 	c.restart(n)
 	await(c.t, patience, "leadership of "+n.Name, func() bool {
-		return c.leader() == n || (c.admin.TransferLeader(step(c.t), n.Name) == nil && c.leader() == n)
+		return c.leader() == n || (c.admin.TransferShardLeader(step(c.t), api.MainShard, n.Name) == nil && c.leader() == n)
 	})
 	for _, other := range c.Nodes() {
 		require.True(c.t, other.Running(), "%s has ended", other.Name)
@@ -63,21 +64,15 @@ func (c *cluster) restartAsLeader(n *nodes.Node) {
 
 func TestUsersCanBeAddedAfterARollingUpgrade(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nodes.Options{Binary: firstRelease(t)})
+	c := startCluster(t, nodes.Options{Binary: releasedBuild(t)})
 	c.createQueues("orders")
 	p := produce(t, dial(t, c.URL(0), ""), "orders", "shop")
-	for i, n := range c.Nodes() {
-		early := c.ferry("user", "add", "billing", "--publish", "orders")
-		early.fails(t, exitRefused, "unsupported")
-		require.Empty(t, early.out)
-		if i > 0 {
-			require.Contains(t, early.err, n.Name, "the error names an old node")
-		}
+	for _, n := range c.Nodes() {
 		n.Use(thisBuild(t), nil)
 		c.restartAsLeader(n)
 		p.continues()
 	}
-	c.awaitUsersPossible()
+	c.awaitNewestVersion()
 	billing := c.AddUser(c.t, "billing", "--publish", "orders")
 	ferry(t, billing, "publish", "orders", "hi").ok(t)
 	ferry(t, billing, "queue", "purge", "orders").fails(t, exitRefused, "denied")
@@ -144,28 +139,28 @@ func TestReleasedClusterGetsTLSAndUsersWithoutAFailedPublish(t *testing.T) {
 	requireStoredOnce(t, c.admin, "orders", plain, anonymous, billing)
 }
 
-// A secured cluster of machine version 2 keeps its users through a rolling upgrade. From then on it
+// A secured cluster of the last release keeps its users through a rolling upgrade. It then
 // refuses the certificate of a removed user, also after a restart and in a restored backup.
 func TestRemovedUsersCertificateStaysRefusedAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, nodes.Options{Secure: true})
-	for _, n := range c.Nodes() {
-		n.Use(releasedBuild(t), []string{"--machine-version", "2"})
+	c := newCluster(t, nodes.Options{Binary: releasedBuild(t), Secure: true})
+	require.NoError(t, c.Start(step(t)))
+	for _, n := range c.Nodes() { // for a moment they have machine version 2, which this client refuses
+		await(t, patience, "the machine version of "+n.Name, func() bool { return c.ferry("whoami", "--url", n.URL()).code == 0 })
 	}
-	c.start()
+	c.connect()
 	c.createQueues("orders")
 	p := produce(t, dial(t, "", c.AddUser(c.t, "billing", "--publish", "orders")), "orders", "shop")
 	c.ferry("user", "add", "scraper", "--no-token", "--look", ">").ok(t)
 	ferry(t, "", "secure", "cert", "scraper", "--user", "--dir", string(c.Secure())).ok(t)
 	certificate := c.Secure().User("scraper")
 	for _, n := range c.Nodes() {
-		require.Equal(t, exitRefused, c.ferry("user", "certificates", "scraper", "--refuse").code)
 		n.Use(thisBuild(t), nil)
 		c.restartAsLeader(n)
 		p.continues()
 		ferry(t, certificate, "queue", "show", "orders").ok(t)
 	}
-	c.ferry("user", "certificates", "scraper", "--allow").ok(t) // waits for the machine version
+	c.awaitNewestVersion()
 
 	// The released program administers the users, and cannot lift the refusal.
 	old := func(args ...string) {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // userWith adds a user with rights like "publish=orders" or "admin", and connects it.
@@ -122,8 +123,9 @@ func TestEachCallNeedsExactlyItsRights(t *testing.T) {
 		{"publish=to", func(u conn) error { return errorOf(u.Request(step(t), "to", m)) }},
 		{"publish=q", func(u conn) error { tx := u.NewTx(); tx.Publish("q", m); return errorOf(tx.Commit(ctx)) }},
 		{"manage=r", func(u conn) error { return u.CreateQueue(ctx, "r", settings) }},
-		//lint:ignore SA1019 programs use it
-		{"manage=r", func(u conn) error { return u.UpdateQueue(ctx, "r", settings) }},
+		{"manage=r", func(u conn) error {
+			return u.ChangeQueue(ctx, "r", client.QueueChange{Named: api.AllSettings, Settings: settings})
+		}},
 		{"manage=r", func(u conn) error { return errorOf(u.PurgeQueue(ctx, "r")) }},
 		{"manage=r", func(u conn) error { return u.PauseQueue(ctx, "r") }},
 		{"manage=r", func(u conn) error { return u.OpenBreaker(ctx, "r") }},
@@ -144,13 +146,13 @@ func TestEachCallNeedsExactlyItsRights(t *testing.T) {
 		{"look=q", func(u conn) error { return errorOf(listed(u.Tenants(ctx, "q"))) }},
 		{"look=q", func(u conn) error { return errorOf(listed(u.Consumers(ctx, "q"))) }},
 		{"look=q", func(u conn) error { return errorOf(u.Explain(ctx, "q")) }},
-		{"look=q", func(u conn) error { return errorOf(u.Trace(ctx, id)) }},
+		{"look=q", func(u conn) error { return errorOf(u.TimelineOf(ctx, id)) }},
 		{"look=q", func(u conn) error { return errorOf(listed(u.Browse(ctx, "q", client.Filter{}))) }},
 		{"look=q consume=q", func(u conn) error { return errorOf(listed(u.BrowseMessages(ctx, "q", client.Filter{}))) }},
-		{"look=>", func(u conn) error { return errorOf(listed(u.ConnectionsOf(ctx, "admin"))) }},
+		{"look=>", func(u conn) error { return errorOf(listed(u.Internal().ConnectionsOf(ctx, "admin"))) }},
 		{"admin", func(u conn) error { return errorOf(u.Access(ctx)) }},
-		{"admin", func(u conn) error { return u.TransferLeader(ctx, c.admin.Node()) }},
-		{"admin", func(u conn) error { return passes(u.RemoveNode(ctx, "unknown"), client.ErrNotFound) }},
+		{"admin", func(u conn) error { return u.TransferShardLeader(ctx, api.MainShard, c.admin.Node()) }},
+		{"admin", func(u conn) error { return passes(errorOf(u.RemoveServer(ctx, "unknown")), client.ErrNotFound) }},
 		{"admin", func(u conn) error { return passes(u.CloseConnection(ctx, "unknown/1"), client.ErrNotFound) }},
 		{"admin", func(u conn) error { return cli(u, "", "user", "add", "new", "--look=q", "--no-token") }},
 		{"admin", func(u conn) error { return cli(u, "", "backup", "create", backup) }},
@@ -221,8 +223,8 @@ func TestUserSeesNoNameWithoutARight(t *testing.T) {
 		"subscriptions": func(u *client.Conn) (any, error) { return listed(u.Subscriptions(ctx, "mine.t")) },
 		"consumers":     func(u *client.Conn) (any, error) { return listed(u.Consumers(ctx, "")) },
 		"explain":       func(u *client.Conn) (any, error) { return u.Explain(ctx, "mine.b") },
-		"trace":         func(u *client.Conn) (any, error) { return u.Trace(ctx, shared) },
-		"trace of move": func(u *client.Conn) (any, error) { return u.Trace(ctx, moved) },
+		"trace":         func(u *client.Conn) (any, error) { return u.TimelineOf(ctx, shared) },
+		"trace of move": func(u *client.Conn) (any, error) { return u.TimelineOf(ctx, moved) },
 		"refusal": func(u *client.Conn) (any, error) {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // the client retries until then
 			defer cancel()

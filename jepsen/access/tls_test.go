@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/server/secure"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -138,7 +139,7 @@ func TestLinksNeedANodesCertificateAndTheClusterKey(t *testing.T) {
 		nc, preface := socketTo(t, n.Addr, asNode), transport.Preface{Kind: transport.KindPeer}
 		require.NoError(t, transport.WritePreface(nc, preface))
 		require.NoError(t, transport.Prove(nc, transport.NewKeyring(key), preface, patience))
-		hello := transport.PeerHello{Node: name, ServerID: name + "-00000001", MachineVersion: 2}
+		hello := transport.PeerHello{Node: name, ServerID: name + "-00000001", MachineVersion: api.VersionServed}
 		_, err := nc.Write(transport.AppendFrame(nil, transport.Frame{Op: transport.OpPeerHello, Payload: hello.AppendTo(nil)}))
 		require.NoError(t, err)
 		return nextRefusal(nc)

@@ -98,11 +98,8 @@ func (r *run) useOf(queue string) (u use) {
 	return u
 }
 
-// details returns the headers of a message without their times, and the count of a get. It leaves out the two
-// counts of attempts that 0.9.0 and RabbitMQ 4.0 do not send.
+// details returns the headers of a message without their times, and the count of a get.
 func details(d *amqp.Delivery) string {
-	delete(d.Headers, "x-acquired-count")
-	delete(d.Headers, "ferry-failures")
 	deaths, _ := d.Headers["x-death"].([]any)
 	for _, death := range deaths {
 		if fields, ok := death.(amqp.Table); ok {

@@ -26,8 +26,6 @@ func Listed() []string {
 	}
 }
 
-// closeOfChannel is a change since the last release, in the words of docs/operations/upgrade.md.
-const closeOfChannel = "its backoff begins only with the third restart"
-
-// Changed returns the changes that a comparison with the last release avoids. A test finds each in the upgrade notes.
-func Changed() []string { return []string{closeOfChannel} }
+// Changed returns the changes that a comparison with the last release avoids, in the words of
+// docs/operations/upgrade.md. A test finds each there.
+func Changed() []string { return nil }

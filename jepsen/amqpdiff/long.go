@@ -129,7 +129,7 @@ func (g *generator) restartedWorker() {
 	if finishes {
 		life = append(life, Step{Op: pick(g, "ack", "ack", "reject"), Pick: g.IntN(2)}, Step{Op: "pause"})
 	}
-	g.repeat(service, failureLimit+2, append(life, g.leave(service, how), Step{Op: "pause"})...)
+	g.repeat(service, failureLimit+2, append(life, Step{Client: service, Op: how}, Step{Op: "pause"})...)
 	g.add(Step{Client: service, Op: "disconnect"})
 }
 
@@ -192,15 +192,15 @@ func (r *run) work(c *client, s Step) error {
 	return r.settle(c, s)
 }
 
-// mustCrash reports whether an orderly close would count a failure that cannot be compared: see Step.OneSource. Also,
+// mustCrash reports whether an orderly close would count a failure that cannot be compared:
 // chance decides which message is the oldest if two consumers have got theirs in the same step.
-func (r *run) mustCrash(c *client, s Step) bool {
+func (r *run) mustCrash(c *client) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	leased := slices.Concat(c.unacked, c.uncommitted)
 	return r.Inspect != nil && slices.ContainsFunc(leased, func(a message) bool {
 		tied := slices.ContainsFunc(leased, func(b message) bool { return b.at == a.at && b.consumer != a.consumer })
-		return a.consumer != "" && r.showsFailures(a.queue) && (tied || (s.OneSource && len(c.sources) > 1))
+		return a.consumer != "" && r.showsFailures(a.queue) && tied
 	})
 }
 

@@ -30,8 +30,6 @@ type Step struct {
 
 	// Unmixed skips the step if the client holds messages of one queue from two consumers, or a consumer and a get.
 	Unmixed bool
-	// OneSource turns a close into a crash if it matters that the channel has had several consumers, or also gets.
-	OneSource bool
 	// Uncounted ignores the counts in the answer to a declaration, unless the channel has confirms or transactions.
 	Uncounted bool
 
@@ -111,7 +109,7 @@ func generate(seed uint64, avoided []string, long bool) Program {
 		}
 	}
 	for c := range clients {
-		g.add(g.leave(c, "close"))
+		g.add(Step{Client: c, Op: "close"})
 	}
 	var drained []string
 	for _, s := range g.program {
@@ -263,7 +261,7 @@ func (g *generator) act(client int) {
 	case op == "cancel" && g.mayWith("single", singleCancel) && g.mayWith("quorum", requeuedPosition):
 		add(Step{Op: op, Pick: g.IntN(2)})
 	case op == "close":
-		add(g.leave(client, pick(g, "close", "disconnect", "crash")))
+		add(Step{Client: client, Op: pick(g, "close", "disconnect", "crash")})
 		g.setUp(client)
 	case op == "poison" && g.has(op):
 		g.crashWorker()
@@ -287,10 +285,6 @@ func (g *generator) act(client int) {
 		add(pick(g, Step{Op: "get", Queue: "missing"}, Step{Op: "bind", Queue: q.Queue, Exchange: "missing"},
 			Step{Op: "queue", Queue: q.Queue, Table: amqp.Table{"x-max-length": 1000}}))
 	}
-}
-
-func (g *generator) leave(client int, how string) Step {
-	return Step{Client: client, Op: how, OneSource: how != "crash" && !g.may(closeOfChannel)}
 }
 
 func (g *generator) mayRebind() bool {

@@ -32,7 +32,7 @@ type run struct {
 	inspected View // by awaitIdle
 	stopped   bool // a breaker has opened
 
-	mu   sync.Mutex // also guards unacked, consumers and sources of the clients
+	mu   sync.Mutex // also guards unacked and consumers of the clients
 	at   int        // number of the step
 	view View
 }
@@ -50,7 +50,6 @@ type client struct {
 	unacked, uncommitted []message
 	consumers            map[string]string // their queues by tag
 	prefetches           map[string]int    // of the consumers; 0: no limit
-	sources              map[string]bool   // the values that message.consumer has had
 }
 
 // message is an unacked message.
@@ -92,7 +91,7 @@ func (r *run) client(n int) *client {
 	} else if old != nil && !old.IsClosed() {
 		return old
 	}
-	c := &client{name: fmt.Sprint("client ", n), consumers: map[string]string{}, prefetches: map[string]int{}, sources: map[string]bool{}}
+	c := &client{name: fmt.Sprint("client ", n), consumers: map[string]string{}, prefetches: map[string]int{}}
 	if old != nil && !old.conn.IsClosed() {
 		c.socket, c.conn = old.socket, old.conn
 	} else if r.err = r.connect(c); r.err != nil {
@@ -193,7 +192,7 @@ func (r *run) call(c *client, s Step) (err error) {
 		r.note(c.name, "%d messages", messages)
 		return err
 	}
-	if (s.Op == "close" || s.Op == "disconnect") && r.mustCrash(c, s) {
+	if (s.Op == "close" || s.Op == "disconnect") && r.mustCrash(c) {
 		s.Op = "crash"
 	}
 	switch s.Op {
@@ -323,7 +322,6 @@ func (r *run) receive(c *client, d *amqp.Delivery, from Step) {
 	if !from.NoAck {
 		r.locked(func() {
 			c.unacked = append(c.unacked, message{r.at, from.Queue, d.ConsumerTag, d.DeliveryTag})
-			c.sources[d.ConsumerTag] = true
 		})
 	}
 }

@@ -12,9 +12,6 @@ import (
 // CodeNotSent is the code of an SQS request for which the client got no connection.
 const CodeNotSent = "not_sent"
 
-// Unsupported is the event that the cluster is too old for a workload, which then has no floors.
-const Unsupported history.Kind = "unsupported"
-
 // MeansUnknown reports whether a code of SQS or SNS says that the node does not know the outcome.
 func MeansUnknown(code string) bool { return code == "InternalFailure" || code == "InternalError" }
 
@@ -141,9 +138,6 @@ type sqsCheck struct {
 // Check compares each message with the receives that got nothing, of which there are few.
 func (c SQS) Check(run *history.Run) Verdict {
 	v, confirmed := NewVerdict(c.Name(), c.Workload), int64(0)
-	if slices.ContainsFunc(pick(run, c.Workload, nil), func(o *history.Op) bool { return o.Kind == Unsupported }) {
-		c.Floors, v.Notes["cluster too old"] = SQSFloors{}, 1
-	}
 	firsts := map[string]*sqsCheck{} // the first queue of each topic
 	for _, q := range c.Queues {
 		x := &sqsCheck{SQS: c, queue: q, run: run, v: v, byKey: map[history.Key]*sqsMessage{}}

@@ -232,5 +232,4 @@ func TestSNSFindsEachBrokenPromise(t *testing.T) {
 	checker.Floors.Refused = 1
 	requireKinds(t, checker.Check(&topic(1).but(full).run))
 	requireKinds(t, checker.Check(&topic().run), KindVacuous)
-	requireKinds(t, checker.Check(&topic().add(history.Op{Kind: Unsupported}, 0).run))
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,14 +16,43 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // oldOperations are in a snapshot of the first release. So the first crashes interrupt the change
 // of the format.
 const oldOperations = 6
+
+// writeOldSnapshot makes the files of a replica of the first release after oldOperations.
+func writeOldSnapshot(t *testing.T, dir string) {
+	const index, term = 2, 1
+	session := api.SessionID{3}
+	entry := command.AppendEntryHeader(nil, command.VersionFirst, command.Clock{WallMillis: time.Now().UnixMilli()}, 2+oldOperations)
+	entry = command.Append(entry, &command.Open{Session: session, Principal: "test"})
+	entry = command.Append(entry, &command.Attach{Session: session, Epoch: 1, Node: "n"})
+	for n := range oldOperations {
+		c := operation(n)
+		*c.(interface{ Header() *command.OpHeader }).Header() = command.OpHeader{Session: session, Epoch: 1, Number: uint64(n + 1)}
+		entry = command.Append(entry, c)
+	}
+	state := fsm.New(0)
+	_, err := state.Apply(index, entry)
+	require.NoError(t, err)
+
+	s, err := store.Open(store.Options{Dir: dir, SegmentBytes: 64 << 10, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	address, transport := raft.NewInmemTransport("")
+	sink, err := s.Snapshots().Create(raft.SnapshotVersionMax, index, term, raft.Configuration{Servers: []raft.Server{{ID: replicaID, Address: address}}}, 1, transport)
+	require.NoError(t, err)
+	_, err = state.Snapshot().WriteTo(sink)
+	require.NoError(t, errors.Join(err, sink.Close(), s.Stable().SetUint64([]byte("CurrentTerm"), term), s.Close()))
+}
 
 // groupWrite runs operations on a replica until the test has enough crashes. After each one it
 // writes to a file beside the mount how many are confirmed.
@@ -35,14 +65,9 @@ func groupWrite(mount string) error {
 	if err != nil {
 		return err
 	}
-	for n := 0; ; n++ {
+	for n := oldOperations; ; n++ {
 		if _, err := os.Stat(mount + ".enough"); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(err, r.differs(n), r.close(), progress.Close())
-		}
-		if n == oldOperations {
-			if err := errors.Join(r.Snapshot(), r.raiseVersion()); err != nil {
-				return err
-			}
 		}
 		if err := r.run(operation(n)); err != nil {
 			return err
@@ -107,7 +132,7 @@ func (c *crashes) changed(path string) {
 func (c *crashes) confirmed() int {
 	b, err := os.ReadFile(c.mount + ".confirmed")
 	if err != nil || len(b) < 4 {
-		return 0 // there is none yet
+		return oldOperations // there is no other yet
 	}
 	return int(binary.BigEndian.Uint32(b))
 }
@@ -122,7 +147,7 @@ func (p crash) check() error {
 			}
 		}
 		if err == nil && p.loss.Seed%3 == 0 { // it takes longer than the rest
-			err = errors.Join(r.raiseVersion(), r.frees())
+			err = r.frees()
 		}
 		err = errors.Join(err, r.close())
 	}
@@ -141,6 +166,7 @@ func crashEach(t *testing.T, n int, faults ...Fault) (errs []error) {
 	c := &crashes{dir: memory, mount: filepath.Join(memory, "mount"), max: n, found: make(chan crash), indexFiles: map[string]bool{}}
 	backing := filepath.Join(memory, "backing")
 	require.NoError(t, errors.Join(os.Mkdir(backing, 0o700), os.Mkdir(c.mount, 0o700)))
+	writeOldSnapshot(t, filepath.Join(backing, "group"))
 
 	var checks sync.WaitGroup
 	var mu sync.Mutex

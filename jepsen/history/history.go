@@ -114,10 +114,25 @@ type Op struct {
 	MessageID string `json:"message_id,omitempty"` // that an SQS or SNS client got
 	Envelope  string `json:"envelope,omitempty"`   // the MessageId in the envelope of a delivery from SNS
 
+	Subscription *Subscription `json:"subscription,omitempty"` // of SNS, as a client has read it
+	Range        *Range        `json:"range,omitempty"`        // of a replay
+
 	Job      string      `json:"job,omitempty"`     // the deduplication ID of a unique job
 	Replaced LogPosition `json:"replaced,omitzero"` // by a publish: the id of the job that was waiting
 	Tick     *Tick       `json:"tick,omitempty"`    // of a message that a schedule has published; Key is the schedule's
 	Stored   int64       `json:"stored,omitempty"`  // of some deliveries: when the message was stored, on the cluster's clock
+}
+
+// Subscription has the numbers in the attributes of a subscription of SNS. 0 stands for a missing attribute.
+type Subscription struct {
+	Filter uint64 `json:"filter,omitempty"`
+	Policy uint64 `json:"policy,omitempty"`
+}
+
+// Range has the times of a replay on the cluster's clock, in ns since the run began. Until is not included.
+type Range struct {
+	Since int64 `json:"since"`
+	Until int64 `json:"until"`
 }
 
 // Tick has the headers that a schedule gives to a message.

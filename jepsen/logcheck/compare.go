@@ -75,9 +75,6 @@ func sameRefusal(o *history.Op, want api.Verdict) bool {
 func mismatch(o *history.Op, c *logjson.Command, i int) string {
 	switch o.Kind {
 	case history.Publish, check.Republish, check.Ask:
-		if c.Kind == "commit" && len(c.Items) == 0 && len(c.Publishes) == 1 { // a batch for a cluster without chains
-			c = &logjson.Command{Kind: "publish", Queue: c.Publishes[0].Queue, Messages: c.Publishes[0].Messages}
-		}
 		if (c.Kind != "publish" && c.Kind != "request") || c.Queue != o.Queue {
 			break
 		}
@@ -94,7 +91,11 @@ func mismatch(o *history.Op, c *logjson.Command, i int) string {
 			return fmt.Sprintf("%s of token %d", it.Action, it.Token)
 		}
 		return ""
-	case history.Create, history.Update, history.Delete, history.Purge:
+	case history.Update:
+		if c.Kind == "queuechange" && c.Queue == o.Queue {
+			return ""
+		}
+	case history.Create, history.Delete, history.Purge:
 		if c.Kind == "queue"+string(o.Kind) && c.Queue == o.Queue {
 			return ""
 		}

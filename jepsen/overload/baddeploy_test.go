@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,22 +23,19 @@ const (
 	pacedFor   = time.Minute
 	visibility = 2 * time.Minute // long enough to receive more jobs than a node can hold
 	pollers    = 100
-
-	mixedVersion = 9 // of release 0.9.0, whose leader paces by another rule
 )
 
 // badDeploys returns the cells in which workers fail each job that they get.
 func badDeploys() []cell {
 	native, amqp, sqs := protocols[0], protocols[1], protocols[2]
-	row := func(name string, workers, outage func(*deploy), args ...string) overload {
-		return overload{name: name, patience: jobsPatience, args: args, load: func(s *scene) { badDeploy(s, workers, outage) }}
+	row := func(name string, workers, outage func(*deploy)) overload {
+		return overload{name: name, patience: jobsPatience, load: func(s *scene) { badDeploy(s, workers, outage) }}
 	}
 	mixed := row("deploy-mixed", (*deploy).failInGo, (*deploy).stayPacedUnderBothBuilds)
-	mixed.release = mixedVersion
+	mixed.mixed = true
 	return []cell{
-		// AMQP's rejects have no errors of their own, so from machine version 9 on they all fit, without pacing.
+		// AMQP's rejects have no errors of their own, so they all fit, without pacing.
 		{"follower", row("deploy", (*deploy).rejectThroughAMQP, (*deploy).failAll), amqp},
-		{"follower", row("deploy-v8", (*deploy).rejectThroughAMQP, (*deploy).stayPaced, "--machine-version", "8"), amqp},
 		{"follower", row("deploy", (*deploy).failInGo, (*deploy).stayPaced), native},
 		{"follower", mixed, native},
 		{"follower", row("deploy", (*deploy).neverDeleteInSQS, (*deploy).outlastVisibility), sqs},
@@ -175,14 +173,14 @@ func (d *deploy) stayPaced() {
 	}
 }
 
-// stayPacedUnderBothBuilds lets this build begin the pacing. The release takes it over, and hands it back.
+// stayPacedUnderBothBuilds lets this build begin the pacing. The last release takes it over, and hands it back.
 func (d *deploy) stayPacedUnderBothBuilds() {
 	all := d.cluster.Nodes()
 	for _, n := range []*nodes.Node{all[1], all[0], all[2]} {
 		d.lead(n)
 		d.awaitPacing()
 		for range int(pacedFor.Seconds()) / 2 {
-			require.Equal(d.t, mixedVersion, d.statusWithoutAlarm().MachineVersion)
+			require.Equal(d.t, nodestest.LastReleasedVersion(d.t), d.statusWithoutAlarm().MachineVersion)
 			time.Sleep(time.Second)
 		}
 		d.awaitPacing()
@@ -201,7 +199,6 @@ func (d *deploy) outlastVisibility() {
 }
 
 func badDeploy(s *scene, startWorkers, outage func(*deploy)) {
-	s.awaitVersion(8)
 	d := &deploy{scene: s, began: time.Now(), letters: jobsQueue + api.DeadLetterSuffix}
 	defer d.log("ended")
 	startWorkers(d)

@@ -84,7 +84,7 @@ func (s *scene) requireNoAlarmInLogs() {
 // lead makes a node the leader.
 func (s *scene) lead(n *nodes.Node) {
 	for s.cluster.SettledLeader(s.t, s.admin) != n {
-		if err := s.admin.TransferLeader(s.ctx, n.Name); err != nil {
+		if err := s.admin.TransferShardLeader(s.ctx, api.MainShard, n.Name); err != nil {
 			require.ErrorIs(s.t, err, client.ErrUnknownOutcome) // the connection follows the leader
 		}
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 
 var (
 	largeArgs      = []string{"--memory-limit", fmt.Sprint(largeLimitMiB, "MiB"), "--message-max", "16MiB"}
-	largeProtocols = slices.DeleteFunc(slices.Clone(protocols), func(p protocol) bool { return p.name == "sqs" })
+	largeProtocols = slices.DeleteFunc(slices.Clone(protocols), func(p protocol) bool { return p.name == "sqs" || p.name == "amqp10" })
 )
 
 // largeText has all large bodies: each begins at the offset that is its number.
@@ -48,9 +49,6 @@ var largeText = sync.OnceValue(func() []byte {
 })
 
 func largeBody(n int) []byte { return largeText()[n : n+largeBytes] }
-
-// releasedProgram returns the program of 0.3.0, the last release without large messages.
-func releasedProgram(t *testing.T) string { return nodestest.Release(t, 3) }
 
 // persist runs a client until it succeeds, with a new connection after each error. The clients of nine
 // consecutive numbers use each protocol at each node. A client whose node is down goes to the next one.
@@ -79,8 +77,9 @@ func (s *scene) persist(number int, run func(link) error) {
 	})
 }
 
-// oldConsumer starts a consumer of 0.3.0, and returns the count of its different messages.
-func (s *scene) oldConsumer(queue string) *atomic.Int64 {
+// oldConsumer starts a consumer of the last release, and returns the count of its different messages. The first
+// message must have the given body.
+func (s *scene) oldConsumer(queue string, first []byte) *atomic.Int64 {
 	cmd := exec.CommandContext(s.ctx, releasedProgram(s.t), "consume", queue, "--follow")
 	cmd.Env, cmd.Stderr = []string{"FERRY_URL=" + s.cluster.URL(0), "FERRY_TIMEOUT=2m"}, os.Stderr
 	output, err := cmd.StdoutPipe()
@@ -89,7 +88,12 @@ func (s *scene) oldConsumer(queue string) *atomic.Int64 {
 	received := new(atomic.Int64)
 	s.background(func() error {
 		seen := map[string]bool{}
-		for lines := bufio.NewScanner(output); lines.Scan(); received.Store(int64(len(seen))) {
+		lines := bufio.NewScanner(output)
+		lines.Buffer(nil, 2*largeBytes)
+		for ; lines.Scan(); received.Store(int64(len(seen))) {
+			if len(seen) == 0 && !bytes.Equal(lines.Bytes(), first) {
+				s.cancel(fmt.Errorf("the old consumer got a wrong first body of %d bytes", len(lines.Bytes())))
+			}
 			seen[lines.Text()] = true
 		}
 		return errors.Join(errors.New("the old consumer has ended"), cmd.Wait())
@@ -102,7 +106,7 @@ func (s *scene) oldConsumer(queue string) *atomic.Int64 {
 func TestLargeMessagesOutliveTheirLeader(t *testing.T) {
 	const publishers, messages = 24, 72
 	s := startScene(t, nodes.Options{Nodes: 3, Args: largeArgs}, largePatience)
-	s.awaitVersion(4)
+	s.awaitNewestVersion()
 	for _, queue := range []string{"large", "mixed"} {
 		require.NoError(t, s.admin.CreateQueue(s.ctx, queue, client.QueueSettings{}))
 	}
@@ -115,7 +119,8 @@ func TestLargeMessagesOutliveTheirLeader(t *testing.T) {
 	// The old consumer has a large message in front of its small ones.
 	_, err := s.admin.Publish(s.ctx, "mixed", client.Message{Body: largeBody(messages)})
 	require.NoError(t, err)
-	small, sent, began := s.oldConsumer("mixed"), 0, time.Now()
+	received, sent, began := s.oldConsumer("mixed", largeBody(messages)), 1, time.Now()
+	s.await(received, sent)
 	reach := func(step string, count *atomic.Int64, want int) {
 		t.Helper()
 		var slowest time.Duration
@@ -124,7 +129,7 @@ func TestLargeMessagesOutliveTheirLeader(t *testing.T) {
 			_, err := s.admin.Publish(s.ctx, "mixed", client.Message{Body: fmt.Append(nil, sent)})
 			require.NoError(t, err, "%s: %d of %d", step, count.Load(), want)
 			sent++
-			s.await(small, sent)
+			s.await(received, sent)
 			slowest = max(slowest, time.Since(asked))
 		}
 		t.Logf("%s after %v; the slowest small message took %v", step, time.Since(began).Round(time.Second), slowest.Round(time.Millisecond))
@@ -161,16 +166,14 @@ func TestLargeMessagesOutliveTheirLeader(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, bytes.Contains(metrics, []byte("snapshot_installs_total{")) &&
 		!bytes.Contains(metrics, []byte(`snapshot_installs_total{group="0"} 0`)), "it has needed a snapshot")
-	require.Eventually(t, func() bool { return s.admin.TransferLeader(s.ctx, leader.Name) == nil }, patience, time.Second)
+	require.Eventually(t, func() bool { return s.admin.TransferShardLeader(s.ctx, api.MainShard, leader.Name) == nil }, patience, time.Second)
 
 	var seen sync.Map
-	consume := func(number int, queue string) {
+	for number := range 9 {
 		s.persist(number, func(l link) error {
-			return l.consume(s.ctx, queue, func(body []byte) {
+			return l.consume(s.ctx, "large", func(body []byte) {
 				n := bytes.Index(largeText()[:messages+32], body[:min(32, len(body))])
-				if len(body) < 32 && queue == "mixed" { // the old consumer has ended before its ack
-					return
-				} else if n < 0 || !bytes.Equal(body, largeBody(n)) {
+				if n < 0 || !bytes.Equal(body, largeBody(n)) {
 					s.cancel(fmt.Errorf("consumer %d got a damaged body of %d bytes", number, len(body)))
 				} else if _, again := seen.LoadOrStore(n, true); !again {
 					arrived.Add(1)
@@ -178,46 +181,8 @@ func TestLargeMessagesOutliveTheirLeader(t *testing.T) {
 			})
 		})
 	}
-	for i := range 9 {
-		consume(i, "large")
-	}
 	reach("all have arrived", &arrived, messages)
 	s.dismissClients()
-	consume(0, "mixed")
-	s.await(&arrived, messages+1)
-}
-
-func TestLargeMessagesWaitForTheEndOfAnUpgrade(t *testing.T) {
-	s := startScene(t, nodes.Options{Nodes: 3, Binary: releasedProgram(t)}, largePatience)
-	s.cluster.Program = nodestest.Binary(t)
-	require.NoError(t, s.admin.CreateQueue(s.ctx, "large", client.QueueSettings{}))
-	all := s.cluster.Nodes()
-	upgrade := func(n *nodes.Node) {
-		require.NoError(t, n.Stop(s.ctx))
-		n.Use(s.cluster.Program, largeArgs)
-		s.cluster.Rejoin(t, s.admin, n)
-	}
-	publish := func(node, protocol int) error {
-		s.at, s.protocol = s.all[node], largeProtocols[protocol]
-		l, err := s.connect(dial)
-		require.NoError(t, err)
-		return l.publish(s.ctx, "large", largeBody(protocol), 1)
-	}
-	upgrade(all[0])
-	upgrade(all[1])
-	for _, leader := range []*nodes.Node{all[2], all[0]} {
-		require.Eventually(t, func() bool { return s.admin.TransferLeader(s.ctx, leader.Name) == nil }, patience, time.Second)
-		for i, p := range largeProtocols {
-			assert.ErrorContains(t, publish(0, i), "version 4", "%s while %s leads", p.name, leader.Name)
-		}
-		assert.ErrorIs(t, publish(2, 0), client.ErrTooLarge, "at the old node")
-	}
-	upgrade(all[2])
-	s.awaitVersion(4)
-	for i := range largeProtocols {
-		require.NoError(t, publish(i, i))
-	}
-	s.requireLarge("large", len(largeProtocols))
 }
 
 // requireLarge requires that a queue has the first n large bodies in order, and removes them.
@@ -234,7 +199,7 @@ func TestLargeMessagesAreRestoredAndRecovered(t *testing.T) {
 	const messages = 3
 	o := nodes.Options{Nodes: 1, Binary: nodestest.Binary(t), Args: append([]string{"--log-file-bytes", "1MiB"}, largeArgs...)}
 	s, file := startScene(t, o, largePatience), filepath.Join(t.TempDir(), "backup")
-	s.awaitVersion(4)
+	s.awaitNewestVersion()
 	require.NoError(t, s.admin.CreateQueue(s.ctx, "large", client.QueueSettings{}))
 	for n := range messages {
 		_, err := s.admin.Publish(s.ctx, "large", client.Message{Body: largeBody(n)})
@@ -249,7 +214,7 @@ func TestLargeMessagesAreRestoredAndRecovered(t *testing.T) {
 
 	o.Args = append([]string{"--log-store", "boltdb"}, largeArgs...)
 	s = startScene(t, o, largePatience)
-	s.awaitVersion(4)
+	s.awaitNewestVersion()
 	s.cluster.Ferry(t, "", "backup", "restore", file)
 	s.requireLarge("large", messages)
 	s.cluster.Ferry(t, "", "backup", "restore", file, "--queues", "large", "--to", "copy")

@@ -44,7 +44,6 @@ func limitByPolicy(s *scene) {
 // limitBacklog runs the command that sets the limit. It kills one leader while the letters come about, and one when
 // all are there. That node then leads again, and purges them.
 func limitBacklog(s *scene, letters string, command ...string) {
-	s.awaitVersion(8)
 	began := time.Now()
 	log := func(step string) {
 		s.t.Logf("%v: %s; %d jobs, %d letters", time.Since(began).Round(time.Second), step, s.length(jobsQueue), s.length(letters))

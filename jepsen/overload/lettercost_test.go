@@ -36,7 +36,7 @@ func measureLetters(s *scene, count int) {
 	const letters = jobsQueue + api.DeadLetterSuffix
 	t, all := s.t, s.cluster.Nodes()
 	defer s.dismissClients()
-	s.awaitVersion(9)
+	s.awaitNewestVersion()
 	i := slices.IndexFunc(all, func(n *nodes.Node) bool { return n.Addr != s.at.native && n != s.cluster.SettledLeader(t, s.admin) })
 	follower := all[i]
 	defer watchMemory(t, limitMiB, slices.Delete(slices.Clone(all), i, i+1)...)()

@@ -27,7 +27,9 @@ type protocol struct {
 	connect func(context.Context, addresses, dialer) (link, error)
 }
 
-var protocols = []protocol{{"native", connectNative}, {"amqp", connectAMQP}, {"sqs", connectSQS}, {"http", connectHTTP}}
+var protocols = []protocol{
+	{"native", connectNative}, {"amqp", connectAMQP}, {"sqs", connectSQS}, {"http", connectHTTP}, {"amqp10", connectAMQP10},
+}
 
 // addresses are the ports of a node.
 type addresses struct{ native, amqp, api string }

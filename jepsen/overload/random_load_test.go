@@ -43,6 +43,9 @@ type load struct {
 	IDQueues int  `json:",omitzero"`
 	IDRate   int  `json:",omitzero"`
 
+	FanOut  fanOut    `json:",omitzero"`
+	History histories `json:",omitzero"`
+
 	Forgotten    int  `json:",omitzero"` // percent of the limit that a queue without workers takes, unless it is held before
 	KeepOverflow bool `json:",omitzero"` // the neighbour with a length limit keeps its dead letters
 }
@@ -94,18 +97,11 @@ var causes = []load{
 	{Operator: setsLimit}, {Workers: nack}, {IDTopic: true}, {Workers: reject}, {},
 }
 
-// draw returns the load of a seed. A value that is listed several times is more likely. Large nodes and clusters
-// cost more processor time, so they come at intervals that have no common factor with the number of causes.
+// draw returns the load of a seed. A value that is listed several times is more likely.
 func draw(seed uint64) load {
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := causes[seed%uint64(len(causes))]
-	l.Nodes, l.MiB, l.DefaultLimit = 1, 128, seed%2 == 0
-	if seed%7 == 2 {
-		l.Nodes = 3
-	}
-	if seed%8 == 0 || seed%8 == 5 {
-		l.MiB = min(pick(r, 160, 192, 256, 512), 768/l.Nodes)
-	}
+	l.drawNodes(seed, r)
 	l.Protocol = pick(r, "native", "native", "native", "http", "http", "stream", "amqp", "amqp", "sqs", "sqs")
 	l.Workers = cmp.Or(l.Workers, pick(r, ack, ack, ack, ack, nack, reject, silent, putOff))
 	if l.IDQueues > 0 {
@@ -116,6 +112,18 @@ func draw(seed uint64) load {
 		if full := l.withDetails(r); full.Forgotten != overfull || tries == 1 {
 			return full
 		}
+	}
+}
+
+// drawNodes chooses the nodes. Large ones and clusters cost more processor time, so they come at intervals that have
+// no common factor with the number of causes.
+func (l *load) drawNodes(seed uint64, r *rand.Rand) {
+	l.Nodes, l.MiB, l.DefaultLimit = 1, 128, seed%2 == 0
+	if seed%7 == 2 {
+		l.Nodes = 3
+	}
+	if seed%8 == 0 || seed%8 == 5 {
+		l.MiB = min(pick(r, 160, 192, 256, 512), 768/l.Nodes)
 	}
 }
 
@@ -277,7 +285,7 @@ func (l load) unchecked() int {
 	if l.Operator == setsLimit && unpacked {
 		growth = max(growth, (l.Jobs-l.Jobs/10-l.Rate*l.OperatorAt)*retryBytes)
 	}
-	return l.stored() + growth + l.floodIDs()*idBytes
+	return l.stored() + growth + l.floodIDs()*idBytes + l.copies()*l.FanOut.copyBytes()
 }
 
 // String returns the load in words.
@@ -303,6 +311,8 @@ func (l load) String() string {
 	say(l.Operator == redrives, "redrives from %d s", l.OperatorAt)
 	say(l.IDTopic, "%d IDs/s to a topic", l.IDRate)
 	say(l.IDQueues > 0, "%d IDs/s to %d queues", l.IDRate, l.IDQueues)
+	say(l.FanOut.Subscribers > 0, "%s", l.FanOut)
+	say(l.History.Full, "a full history with group keys of %d bytes", l.History.KeyBytes)
 	say(l.Forgotten > 0, "%d %% forgotten", l.Forgotten)
 	return strings.Join(words, ", ")
 }

@@ -33,6 +33,7 @@ const (
 type ledger struct {
 	prefix                   string
 	numbers, confirmed, done atomic.Int64
+	unknown                  atomic.Int64 // messages that may have been stored without a confirm
 
 	mu    sync.Mutex
 	acked []bool // by number
@@ -110,15 +111,15 @@ type service struct {
 	queues   []string
 	producer *client.Conn
 
-	jobs, forgotten, ids ledger
-	failed               atomic.Int64 // attempts
-	takes                atomic.Int64
-	repaired             atomic.Bool
+	jobs, forgotten, ids, copies ledger
+	failed                       atomic.Int64 // attempts
+	takes                        atomic.Int64
+	repaired                     atomic.Bool
 }
 
 func newService(s *scene, l load) *service {
 	v := &service{scene: s, load: l, producer: s.dialProducer()}
-	v.jobs.prefix, v.forgotten.prefix, v.ids.prefix = jobsQueue, forgottenQueue, idsName
+	v.jobs.prefix, v.forgotten.prefix, v.ids.prefix, v.copies.prefix = jobsQueue, forgottenQueue, idsName, subscriberPrefix
 	for i := range l.Queues {
 		v.queues = append(v.queues, fmt.Sprint(jobsQueue, i))
 	}
@@ -234,7 +235,7 @@ func (v *service) changeQueues(change client.OptionsChange) error {
 }
 
 // start starts the workers, and the clients that end with the repair.
-func (v *service) start() (repair func()) {
+func (v *service) start(b *broadcast) (repair func()) {
 	var limit throttle
 	var turn atomic.Int64
 	w := v.newWorker(v.load.Protocol, v.queues, v.load.Batch)
@@ -254,6 +255,7 @@ func (v *service) start() (repair func()) {
 		})
 	}
 	ctx, cancel := context.WithCancel(v.ctx)
+	b.start(ctx)
 	var others sync.WaitGroup
 	for _, run := range []func(context.Context) error{v.keepProducing, v.operate, v.flood} {
 		others.Go(func() {

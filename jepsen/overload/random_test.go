@@ -48,6 +48,8 @@ func TestRandomOverloads(t *testing.T) {
 	run := newSeries(t)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		run(fmt.Sprint("seed-", seed), draw(seed))
+		run(fmt.Sprint("fan-out-", seed), drawFanOut(seed))
+		run(fmt.Sprint("history-", seed), drawHistory(seed))
 	}
 }
 
@@ -105,6 +107,8 @@ type trial struct {
 	name       string
 	cgroups    nodes.Cgroups
 	neighbours []*healthy
+	fanOut     *broadcast
+	archive    *archive
 	shortage   time.Time // the beginning of the period in which the neighbours' rates count most
 	repairedAt time.Time
 	ended      time.Time
@@ -120,7 +124,7 @@ func (r *trial) run(t *testing.T, binary string, l load) {
 		limit = fmt.Sprint(memory.DefaultPercent, "%")
 	}
 	s := startScene(t, nodes.Options{Binary: binary, Nodes: l.Nodes, Start: r.cgroups.Start, Args: []string{"--memory-limit", limit}}, trialMax)
-	s.awaitVersion(8)
+	s.awaitNewestVersion()
 	r.watch = startWatch(newService(s, l))
 	defer r.report()
 
@@ -136,7 +140,10 @@ func (r *trial) run(t *testing.T, binary string, l load) {
 		r.neighbours = append(r.neighbours, s.startHealthy(ctx, h, l.KeepOverflow, excused, &producers))
 	}
 	r.createQueues()
-	for _, step := range []func() error{r.fill, r.overload, r.drain, r.awaitEndOfAlarm} {
+	r.fanOut = r.newBroadcast()
+	r.archive = r.newArchive(r.fanOut)
+	keep := func() error { return r.archive.start(ctx, &producers) }
+	for _, step := range []func() error{keep, r.fill, r.overload, r.drain, r.fanOut.drain, r.awaitEndOfAlarm} {
 		if err := step(); err != nil {
 			s.cancel(err)
 			return
@@ -144,7 +151,7 @@ func (r *trial) run(t *testing.T, binary string, l load) {
 	}
 	r.ended = time.Now()
 	stopProducers()
-	if err := r.account(); err != nil {
+	if err := errors.Join(r.account(), r.archive.check()); err != nil {
 		s.cancel(err)
 	}
 }
@@ -154,7 +161,7 @@ func (r *trial) overload() error {
 	r.mark("the workers start")
 	began := time.Now()
 	r.shortage = began
-	repair := r.start()
+	repair := r.start(r.fanOut)
 	defer repair()
 	for time.Since(began) < failingMin || time.Since(r.shortage) < shortageMin {
 		if !sleep(r.ctx, time.Second) {
@@ -234,7 +241,7 @@ func (r *trial) awaitEndOfAlarm() error {
 // account checks that each confirmed message was acked, is still stored, or was dropped by a limit that says so.
 // A list of queues is no snapshot, so it looks again while messages may move.
 func (r *trial) account() error {
-	ledgers := []*ledger{&r.jobs, &r.forgotten, &r.ids}
+	ledgers := []*ledger{&r.jobs, &r.forgotten, &r.ids, &r.copies}
 	for _, n := range r.neighbours {
 		ledgers = append(ledgers, &n.ledger)
 	}
@@ -245,7 +252,7 @@ func (r *trial) account() error {
 				return err
 			}
 			confirmed, done := l.confirmed.Load(), l.done.Load()
-			if confirmed == done+s.waiting+s.letters+s.dropped {
+			if extra := done + s.waiting + s.letters + s.dropped - confirmed; extra >= 0 && extra <= l.unknown.Load() {
 				break
 			}
 			if time.Since(began) > 30*time.Second {
@@ -279,6 +286,10 @@ func (r *trial) report() {
 			faults = append(faults, n.name+" was not served")
 		}
 	}
+	kept := ""
+	if r.archive != nil {
+		kept = r.archive.figures
+	}
 	seen, alarms := r.sights(), r.loggedAlarms()
 	if seen.longestAlarm >= lastingAlarm && !r.load.mayAlarm() {
 		faults = append(faults, "an alarm lasted")
@@ -292,9 +303,9 @@ func (r *trial) report() {
 	} else if !r.counts {
 		verdict = "not counted"
 	}
-	fmt.Printf("overload %s | %s | %s | peak %d, live %d, unchecked %d MiB; %d held, %d paced, %d alarms, the longest %.0f s; drained in %.0f s of %.0f s, CPU %.0f s, machine %d %% busy | %s\n",
+	fmt.Printf("overload %s | %s | %s | peak %d, live %d, unchecked %d MiB; %d held, %d paced, %d alarms, the longest %.0f s; drained in %.0f s of %.0f s, CPU %.0f s, machine %d %% busy%s | %s\n",
 		r.name, r.load, strings.Join(rates, " "), seen.peakMiB, seen.liveMiB, unchecked>>20, seen.mostHeld, seen.mostPaced, alarms,
-		seen.longestAlarm.Seconds(), r.drainedIn.Seconds(), time.Since(r.began).Seconds(), seen.cpu.Seconds(), r.busy(), verdict)
+		seen.longestAlarm.Seconds(), r.drainedIn.Seconds(), time.Since(r.began).Seconds(), seen.cpu.Seconds(), r.busy(), kept, verdict)
 	if r.t.Failed() || *showTimeline {
 		r.t.Log("timeline:\n" + strings.Join(r.timeline, "\n"))
 	}

@@ -57,12 +57,11 @@ type scene struct {
 
 func newScene(t *testing.T, binary string, c cell) *scene {
 	o := nodes.Options{Binary: binary, Nodes: 1, Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB")}}
-	o.Args = append(o.Args, c.overload.args...)
 	if c.via == "follower" {
 		o.Nodes = 3
 	}
-	if c.overload.release > 0 {
-		old := nodestest.Release(t, c.overload.release)
+	if c.overload.mixed {
+		old := releasedProgram(t)
 		o.Start = func(name, binary string, args []string, log string) (*nodes.Process, error) {
 			if name == "n1" {
 				binary = old
@@ -70,10 +69,22 @@ func newScene(t *testing.T, binary string, c cell) *scene {
 			return nodes.StartProcess(name, binary, args, log)
 		}
 	}
+	if c.overload.confined {
+		cgroups := &nodes.Cgroups{MiB: limitMiB}
+		t.Cleanup(func() { assert.NoError(t, cgroups.Close()) })
+		o.Start = cgroups.Start
+	}
 	s := startScene(t, o, max(patience, c.overload.patience))
 	s.protocol = c.protocol
-	s.awaitVersion(3)
+	if !c.overload.mixed {
+		s.awaitNewestVersion()
+	}
 	return s
+}
+
+// releasedProgram returns the program of the last release.
+func releasedProgram(t *testing.T) string {
+	return nodestest.Release(t, nodestest.LastReleasedVersion(t))
 }
 
 func startScene(t *testing.T, o nodes.Options, patience time.Duration) *scene {
@@ -98,8 +109,12 @@ func startScene(t *testing.T, o nodes.Options, patience time.Duration) *scene {
 	return s
 }
 
-func (s *scene) awaitVersion(v int) {
-	require.Eventually(s.t, func() bool { return s.admin.RequireMachineVersion(s.ctx, v) == nil }, patience, 20*time.Millisecond)
+// awaitNewestVersion waits until a new cluster has raised its machine version.
+func (s *scene) awaitNewestVersion() {
+	require.Eventually(s.t, func() bool {
+		_, g, err := s.cluster.Leader(s.ctx, s.admin)
+		return err == nil && g.VersionNote == ""
+	}, patience, 20*time.Millisecond)
 }
 
 func (s *scene) admitClients() {

@@ -24,15 +24,22 @@ type overload struct {
 	only  string // a part of the names of its cells; "": all
 
 	patience time.Duration // for its load; 0: the usual one
-	args     []string      // further flags of its nodes
-	release  int           // the machine version of a release that its first node runs; 0: none
+	mixed    bool          // its first node runs the last release
+	// confined puts the nodes under the kernel's limit. Beside a backlog that fills its memory, a node lets garbage
+	// exceed --memory-limit if the machine has more.
+	confined bool
 }
 
 var overloads = []overload{
 	{name: "burst", load: burst},
 	{name: "large", load: largeBodies},
-	{name: "stall", load: stalledReaders},
+	{name: "stall", load: stalledReaders(20, 500_000)},
+	{name: "stall-small", load: stalledReaders(1000, 10_000), only: "amqp10"},
+	{name: "stall-large", load: stalledReaders(4, 3_000_000), only: "amqp10"},
+	{name: "held-small", load: blockedWorker(10_000), only: "amqp10", confined: true}, // in 0-9-1 the acks of a blocked connection wait
+	{name: "held-large", load: blockedWorker(3_000_000), only: "amqp10", confined: true},
 	{name: "fanout", load: wideFanout},
+	{name: "notifications", load: largeNotifications, only: "sqs", patience: 3 * time.Minute},
 	{name: "idle", load: idleConnections},
 	{name: "letters", load: multiplyingLetters, fills: true},
 	{name: "busy", load: busyWorkers, only: "amqp"}, // the other clients read while they work
@@ -61,12 +68,14 @@ func table() (cells []cell) {
 	return cells
 }
 
-// The slice has each protocol, and each overload but the slow "busy", at least once.
+// The slice has each protocol, and each overload but the slow "busy", "notifications" and "held", at least once and in
+// one size.
 func TestSliceOfOverloads(t *testing.T) {
 	binary, cells := nodestest.Binary(t), table()
 	for _, name := range []string{
 		"single/burst/amqp", "single/large/http", "single/stall/amqp", "follower/stall/native",
 		"single/fanout/sqs", "single/idle/amqp", "single/letters/native", "single/departed/amqp",
+		"single/stall-small/amqp10",
 	} {
 		c := cells[slices.IndexFunc(cells, func(c cell) bool { return c.name() == name })]
 		t.Run(name, func(t *testing.T) { c.run(t, binary) })
@@ -96,23 +105,26 @@ func burst(s *scene) { s.pass("burst", 8, 400, 100_000) }
 
 func largeBodies(s *scene) { s.pass("large", 150, 2, 1_000_000) }
 
-// stalledReaders offers 1 GB to clients that do not read. A client that reads must get its messages meanwhile.
-func stalledReaders(s *scene) {
-	const stalled, messages = 100, 20
-	queues := s.fanout(stalled+1, nil)
-	s.broadcast(messages, 500_000)
-	s.each(stalled, func(i int) error {
-		l, err := s.connect(dialPausing(nil))
-		if err == nil {
-			s.background(func() error {
-				_ = l.consume(s.ctx, queues[i], func([]byte) {}) // the node may close it
-				return nil
-			})
-		}
-		return err
-	})
-	time.Sleep(2 * time.Second)
-	s.await(s.consume(queues[stalled:]), messages)
+// stalledReaders returns a load that offers each message to 100 clients that do not read: about 1 GB in all.
+// A client that reads must get its messages meanwhile.
+func stalledReaders(messages, size int) func(*scene) {
+	const stalled = 100
+	return func(s *scene) {
+		queues := s.fanout(stalled+1, nil)
+		s.broadcast(messages, size)
+		s.each(stalled, func(i int) error {
+			l, err := s.connect(dialPausing(nil))
+			if err == nil {
+				s.background(func() error {
+					_ = l.consume(s.ctx, queues[i], func([]byte) {}) // the node may close it
+					return nil
+				})
+			}
+			return err
+		})
+		time.Sleep(2 * time.Second)
+		s.await(s.consume(queues[stalled:]), messages)
+	}
 }
 
 func wideFanout(s *scene) {

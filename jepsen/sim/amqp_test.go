@@ -18,13 +18,13 @@ import (
 	ferry "github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/jepsen/amqpdiff"
 	"github.com/ferrymq/ferrymq/jepsen/sim/network"
 	"github.com/ferrymq/ferrymq/protocols/amqp"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -166,7 +166,7 @@ func (c *amqpCluster) disturb(f amqpdiff.Fault, step func()) {
 		require.NoError(c.t, c.await(wholeIn, "a leader", func() bool { return c.w.leader(0) != nil }))
 		leader.do(func() { leader.wanted = true })
 	} else {
-		require.NoError(c.t, c.conn.TransferLeader(c.ctx, c.follower().Name))
+		require.NoError(c.t, c.conn.TransferShardLeader(c.ctx, api.MainShard, c.follower().Name))
 	}
 	running.Wait()
 	c.awaitWhole()
@@ -187,8 +187,10 @@ func (n amqpNode) LoginFailed(remote string, why error) {
 	n.Broker.LoginFailed("", ferry.ProtocolAMQP, remote, why)
 }
 
-func (n amqpNode) Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error) {
+func (n amqpNode) MachineVersion() int { return n.LowestVersion() }
+
+func (n amqpNode) Dial(p access.Principal, remote string, c amqp.Client) (net.Conn, error) {
 	ours, theirs := transport.Pipe()
-	go n.ServeAs(theirs, p, ferry.ProtocolAMQP, remote, ferry.AMQPClient{Name: name, Vhost: vhost, Channels: channels, Limits: limits})
+	go n.ServeAs(theirs, p, ferry.ProtocolAMQP, remote, ferry.AMQPClient(c))
 	return ours, nil
 }

@@ -39,7 +39,7 @@ func TestAMQPProgramsRunAsOnTheLastRelease(t *testing.T) {
 		avoided = amqpdiff.Changed()
 	}
 	release, build := startNode(t, released), startNode(t, nodestest.Binary(t))
-	c.release, c.build = release.broker(t, release.version), build.broker(t, release.version)
+	c.release, c.build = release.broker(t), build.broker(t)
 	for seed := *from; seed < *from+*programs; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -115,8 +115,7 @@ func (c *comparison) String() string {
 // realNode is a cluster of one process.
 type realNode struct {
 	nodestest.Cluster
-	conn    *client.Conn
-	version int
+	conn *client.Conn
 }
 
 func startNode(t *testing.T, binary string) realNode {
@@ -125,16 +124,15 @@ func startNode(t *testing.T, binary string) realNode {
 	for ctx := nodestest.Step(t); ; time.Sleep(20 * time.Millisecond) {
 		require.NoError(t, ctx.Err(), "the node has not raised its machine version")
 		if _, g := c.AwaitLeader(t, conn); len(g.Members) > 0 && g.MachineVersion == g.Members[0].MachineVersion {
-			return realNode{c, conn, g.MachineVersion}
+			return realNode{c, conn}
 		}
 	}
 }
 
-// broker sets the policy protect, as the manual of a machine version has it.
-func (n realNode) broker(t *testing.T, version int) amqpdiff.Broker {
-	protect := policy.Protection.Without(policy.KeepRejected).With(policy.KeepingKey(version))
+// broker sets the policy protect, as the manual has it.
+func (n realNode) broker(t *testing.T) amqpdiff.Broker {
 	for ending, backoff := range map[string]string{amqpdiff.SlowRetries: "1h", amqpdiff.QuickRetries: "1ms"} {
-		keys := protect.With("retry-base", table.Text(backoff)).With("retry-max", table.Text(backoff))
+		keys := policy.Protection.With("retry-base", table.Text(backoff)).With("retry-max", table.Text(backoff))
 		n.Ferry(t, "", "policy", "set", "protect-"+backoff, ".*"+ending+"$", keys.String(), "--operator")
 	}
 	return amqpdiff.Broker{

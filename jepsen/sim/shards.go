@@ -39,10 +39,7 @@ type operator struct {
 // createShards creates the disk shard, and directs the workloads to their shards.
 func (o *operator) createShards(envs []*workload.Env) (err error) {
 	p := o.p
-	if err := p.await(wholeIn, "a machine version with shards", func() bool {
-		s, _ := p.w.Hosts[0].status(0)
-		return s.MachineVersion >= 3 && p.whole()
-	}); err != nil {
+	if err := p.await(wholeIn, "the cluster whole", p.whole); err != nil {
 		return err
 	}
 	if o.conn, err = client.Dial(p.ctx, p.w.url(0), client.WithDialer(p.w.Network.Host(clients).Dial)); err != nil {

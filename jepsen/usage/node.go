@@ -70,7 +70,7 @@ func (n *Node) NoteCrash(err error) {
 
 // Reserve returns the bytes of the files with which the node holds space for a full disk.
 func (n *Node) Reserve() (bytes int64) {
-	files, _ := os.ReadDir(filepath.Join(n.Data, "reserve")) // older programs have none
+	files, _ := os.ReadDir(filepath.Join(n.Data, "reserve")) // a node may have none
 	for _, f := range files {
 		if info, err := f.Info(); err == nil {
 			bytes += info.Size()

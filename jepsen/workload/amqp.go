@@ -18,7 +18,7 @@ const amqpPlaces = 3
 // UsesAMQP reports whether a workload needs Env.DialAMQP, and so a disk shard.
 func UsesAMQP(w Workload) bool {
 	switch w.(type) {
-	case *AMQPWork, *AMQPExchanges:
+	case *AMQPWork, *AMQPExchanges, *AMQP10Work:
 		return true
 	}
 	return false
@@ -27,7 +27,7 @@ func UsesAMQP(w Workload) bool {
 // WithoutLiveness returns the names of the workloads whose operations may fail although a majority serves:
 // one breaks its own connections, and those of AMQP, SQS and SNS also use a node that is cut off.
 func WithoutLiveness() []string {
-	return []string{new(Dedup).Name(), new(AMQPWork).Name(), new(AMQPExchanges).Name(), new(SQS).Name(), new(SNS).Name()}
+	return []string{new(Dedup).Name(), new(AMQPWork).Name(), new(AMQPExchanges).Name(), new(AMQP10Work).Name(), new(SQS).Name(), new(SNS).Name()}
 }
 
 // declareAMQP gives names to the shard of a workload, and lets declare create them.
@@ -52,15 +52,22 @@ func declareQueue(ch *amqp.Channel, name string, arguments amqp.Table) error {
 	return err
 }
 
+// reconnect runs one connection after the other, until ctx ends.
+func reconnect(ctx context.Context, connection func()) {
+	for more := true; more; more = sleep(ctx, rejoin) {
+		connection()
+	}
+}
+
 // consumeAMQP starts a consumer of a queue at each place. They work until the workload is drained.
 func consumeAMQP(w *crew, queue string, handle amqpHandler) {
 	for i := range amqpPlaces {
 		w.consuming.Go(func() {
-			for more := true; more; more = sleep(w.over, rejoin) {
+			reconnect(w.over, func() {
 				if c, err := dialAMQP(w.over, w, i, queue); err == nil {
 					c.consume(w.over, handle)
 				}
-			}
+			})
 		})
 	}
 }
@@ -70,20 +77,23 @@ func publishAMQP(ctx context.Context, w *crew, exchange string, route func(histo
 	for i := range amqpPlaces {
 		r := w.fork()
 		w.producing.Go(func() {
-			for more := true; more; more = sleep(ctx, rejoin) {
+			reconnect(ctx, func() {
 				if c, err := dialAMQP(ctx, w, i, ""); err == nil {
 					c.publish(ctx, r, w.Rate/amqpPlaces, exchange, route)
 				}
-			}
+			})
 		})
 	}
 	w.producing.Wait()
 	return w.err()
 }
 
+// isReturned reports whether a worker gives a delivery back.
+func isReturned(key history.Key, redelivered bool) bool { return key.Seq%13 == 0 && !redelivered }
+
 // ackMost requeues some messages once, and acks all others.
 func ackMost(key history.Key, d *amqp.Delivery) history.Kind {
-	if key.Seq%13 == 0 && !d.Redelivered {
+	if isReturned(key, d.Redelivered) {
 		return history.Nack
 	}
 	return history.Ack

@@ -1,43 +1,20 @@
 package workload
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"net"
-	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 
-const (
-	amqpHeartbeat = 5 * time.Second
-	amqpPatience  = 10 * time.Second // for a handshake, and for the last answers of a connection
-	amqpWindow    = 2048             // unconfirmed publishes of a connection
-	amqpPrefetch  = 256
-	amqpAckEvery  = 100 * time.Millisecond // so a fault finds consumers with unacked messages
-	amqpSyncEvery = 500 * time.Millisecond
-)
-
-// AMQPLink is a network connection to a node's port for AMQP, and the login for it.
-type AMQPLink struct {
-	net.Conn
-	Node           string
-	User, Password string
-}
-
-// amqpConn is an AMQP connection with one channel. It records its operations as package check describes
-// them. One goroutine uses it.
+// amqpConn is a connection of AMQP 0-9-1 with one channel.
 type amqpConn struct {
-	w      *crew
-	base   history.Op
-	link   AMQPLink
+	amqpSocket
 	conn   *amqp.Connection
 	ch     *amqp.Channel
 	closed chan *amqp.Error // why the channel or the connection was closed
@@ -45,28 +22,11 @@ type amqpConn struct {
 
 // dialAMQP connects to the i-th node, and tries until ctx ends. queue is that of the consumer, or "".
 func dialAMQP(ctx context.Context, w *crew, i int, queue string) (*amqpConn, error) {
-	for {
-		c := &amqpConn{w: w, base: history.Op{Client: w.Recorder.Client(), Workload: w.name, Queue: queue}}
-		err := c.open(ctx, i)
-		if err == nil {
-			o := c.op(check.Connect, history.Key{})
-			o.Node = c.link.Node
-			w.Recorder.Event(o)
-			return c, nil
-		}
-		if !sleep(ctx, dialPause) {
-			return nil, err
-		}
-	}
+	c := new(amqpConn)
+	return c, c.dial(ctx, w, i, queue, c.open)
 }
 
-func (c *amqpConn) open(ctx context.Context, i int) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, amqpPatience)
-	defer cancel()
-	if c.link, err = c.w.DialAMQP(ctx, i); err != nil {
-		return err
-	}
-	stop := context.AfterFunc(ctx, c.cut)
+func (c *amqpConn) open(context.Context) (err error) {
 	c.conn, err = amqp.Open(c.link, amqp.Config{
 		SASL:  []amqp.Authentication{&amqp.PlainAuth{Username: c.link.User, Password: c.link.Password}},
 		Vhost: "/", Locale: "en_US", Heartbeat: amqpHeartbeat,
@@ -74,39 +34,10 @@ func (c *amqpConn) open(ctx context.Context, i int) (err error) {
 	if err == nil {
 		c.ch, err = c.conn.Channel()
 	}
-	if !stop() || err != nil {
-		c.cut()
-		return errors.Join(err, ctx.Err())
+	if err == nil {
+		c.closed = c.ch.NotifyClose(make(chan *amqp.Error, 1))
 	}
-	c.closed = c.ch.NotifyClose(make(chan *amqp.Error, 1))
-	return nil
-}
-
-// cut closes the socket, which ends every call that waits.
-func (c *amqpConn) cut() {
-	_ = c.link.Close() // it may be closed already
-}
-
-// cutAfter cuts the connection if it is still in use some time after ctx has ended. Call the result when
-// it no longer is.
-func (c *amqpConn) cutAfter(ctx context.Context) (done func()) {
-	inUse, done := context.WithCancel(context.Background())
-	go func() {
-		select {
-		case <-ctx.Done():
-			if sleep(inUse, amqpPatience) {
-				c.cut()
-			}
-		case <-inUse.Done():
-		}
-	}()
-	return done
-}
-
-func (c *amqpConn) op(kind history.Kind, key history.Key) history.Op {
-	o := c.base
-	o.Kind, o.Key = kind, key
-	return o
+	return err
 }
 
 // end closes the connection, and records why. failure is the error of its last call, or nil. A fault
@@ -116,19 +47,13 @@ func (c *amqpConn) end(failure error) {
 		failure = c.conn.Close()
 	}
 	c.cut()
-	o := c.op(history.Gone, history.Key{})
 	if why := <-c.closed; why != nil {
 		failure = why
 		if why.Server && why.Code != amqp.ConnectionForced {
 			c.w.fail(why)
 		}
 	}
-	if failure != nil {
-		if o.Error = failure.Error(); strings.Contains(o.Error, "no leader") {
-			o.Code = "no_leader"
-		}
-	}
-	c.w.Recorder.Event(o)
+	c.recordEnd(failure)
 }
 
 // publish publishes about rate messages a second with confirms, until ctx ends or the connection fails.
@@ -142,26 +67,13 @@ func (c *amqpConn) publish(ctx context.Context, r *rand.Rand, rate float64, exch
 	unconfirmed, answered := make(chan int, amqpWindow), make(chan error, 1)
 	confirms := c.ch.NotifyPublish(make(chan amqp.Confirmation, 2*amqpWindow))
 	go func() { answered <- c.recordConfirms(unconfirmed, confirms) }()
-	var err error
-	for key := (history.Key{Producer: c.w.Recorder.Producer()}); err == nil && ctx.Err() == nil; {
-		n := 1 + r.IntN(max(1, int(rate/10)))
-		for i := 0; i < n && err == nil; i++ {
-			key.Seq++
-			o := c.op(history.Publish, key)
-			o.Queue = exchange
-			if exchange == "" {
-				o.Queue = route(key)
-			}
-			unconfirmed <- c.w.Recorder.Invoke(o)
-			m := amqp.Publishing{Body: key.Body(bodySize(r)), DeliveryMode: amqp.Persistent, MessageId: key.String()}
-			err = c.ch.PublishWithContext(context.Background(), exchange, route(key), false, false, m)
-		}
-		if err != nil {
-			c.cut() // so that no confirm is awaited
-			break
-		}
-		sleep(ctx, time.Duration(float64(n)/rate*(0.5+r.Float64())*float64(time.Second)))
-	}
+	err := c.pace(ctx, r, rate, func(key history.Key, body []byte) error {
+		o := c.op(history.Publish, key)
+		o.Queue = cmp.Or(exchange, route(key))
+		unconfirmed <- c.w.Recorder.Invoke(o)
+		m := amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent, MessageId: key.String()}
+		return c.ch.PublishWithContext(context.Background(), exchange, route(key), false, false, m)
+	})
 	close(unconfirmed)
 	c.end(errors.Join(err, <-answered))
 }
@@ -223,14 +135,10 @@ type amqpAcks struct {
 }
 
 func (c *amqpConn) receive(d *amqp.Delivery, handle amqpHandler, leased *amqpAcks) error {
-	key, err := history.ParseKey(d.Body)
-	if err != nil || !bytes.Equal(d.Body, key.Body(len(d.Body))) || d.MessageId != key.String() {
-		c.w.fail(fmt.Errorf("message %q of %s: %w", d.MessageId, c.base.Queue, errWrong))
+	key, ok := c.recordDelivery(d.MessageId, d.Body, d.Redelivered)
+	if !ok {
 		return d.Ack(false)
 	}
-	o := c.op(history.Deliver, key)
-	o.Redelivered = d.Redelivered
-	c.w.Recorder.Event(o)
 	kind := handle(key, d)
 	if kind != history.Ack {
 		c.w.Recorder.Event(c.op(kind, key))
@@ -255,8 +163,8 @@ func (c *amqpConn) ack(leased *amqpAcks) error {
 
 // sync calls a method with an answer, which the node sends only when the earlier settles are stored.
 func (c *amqpConn) sync() error {
-	place := c.w.Recorder.Invoke(c.op(check.Sync, history.Key{}))
-	_, err := c.ch.QueueDeclarePassive(c.base.Queue, true, false, false, false, nil)
-	c.w.Recorder.Complete(place, OutcomeOf(err), func(o *history.Op) { refused(o, err) })
-	return err
+	return c.recordSync(func() error {
+		_, err := c.ch.QueueDeclarePassive(c.base.Queue, true, false, false, false, nil)
+		return err
+	})
 }

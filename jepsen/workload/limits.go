@@ -108,8 +108,7 @@ const (
 	throttleShut = 300 * time.Millisecond // how long the breaker stays open
 	throttleOpen = 500 * time.Millisecond // pause between two openings
 
-	// Every fourth of these pauses begins with an outage. It opens the breakers of the queue and its consumers
-	// in every machine version. Before version 6 the breaker then stays open until the next closing by hand.
+	// Every fourth of these pauses begins with an outage. It opens the breakers of the queue and its consumers.
 	throttleOutageEvery = 4
 	throttleOutage      = 200 * time.Millisecond
 )

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/url"
 	"strings"
 
@@ -16,12 +17,10 @@ import (
 
 // SNS publishes to a standard topic and a FIFO topic through the API of Amazon SNS. Each topic has a queue with raw
 // delivery and one with envelopes, which are used as in the workload SQS. A third queue is always full. Its filter
-// matches only some publishes, so those are refused and must reach no queue.
-//
-// In a cluster that has no SNS yet, the traffic begins when an upgrade has brought it.
+// matches only some publishes, so those are refused and must reach no queue. Meanwhile SNSChanges changes subscriptions.
 type SNS struct {
 	SQS
-	unsubscribed error // why the topics are not ready
+	changes *SNSChanges
 }
 
 const (
@@ -29,10 +28,9 @@ const (
 	snsFIFO     = "sns-events.fifo"
 	snsFull     = "sns-full" // with the suffix of its topic
 
-	snsAPIVersion     = "2010-03-31"
-	snsMachineVersion = 10
-	snsShare          = sqsShare / 2 // each message has two copies
-	snsRefusedEvery   = 10           // messages of a group
+	snsAPIVersion   = "2010-03-31"
+	snsShare        = sqsShare / 2 // each message has two copies
+	snsRefusedEvery = 10           // messages of a group
 )
 
 var (
@@ -61,8 +59,11 @@ func (w *SNS) Setup(ctx context.Context, e *Env) error {
 			return err
 		}
 	}
-	w.unsubscribed = w.subscribeAll(ctx)
-	return nil
+	if err := w.subscribeAll(ctx); err != nil {
+		return fmt.Errorf("subscribe: %w", err)
+	}
+	w.changes = NewSNSChanges(e)
+	return w.changes.Prepare(ctx)
 }
 
 // createFull creates a queue that refuses every further message.
@@ -84,7 +85,7 @@ func (w *SNS) createFull(ctx context.Context, queue string) error {
 	return errors.Join(conn.ChangeQueue(ctx, queue, client.QueueChange{Settings: client.QueueSettings{MaxMessages: 1}}), conn.Close())
 }
 
-// subscribeAll creates the topics and their subscriptions. It can be repeated.
+// subscribeAll creates the topics and their subscriptions.
 func (w *SNS) subscribeAll(ctx context.Context) (err error) {
 	call := func(action string, form url.Values, attribute string, value any) {
 		form.Set("Attributes.entry.1.key", attribute)
@@ -107,42 +108,27 @@ func (w *SNS) subscribeAll(ctx context.Context) (err error) {
 }
 
 func (w *SNS) Run(ctx context.Context, _ *Env) error {
-	for w.unsubscribed != nil {
-		if !sleep(ctx, rejoin) {
-			return nil // Drain decides whether that is a fault
-		}
-		w.unsubscribed = w.subscribeAll(ctx)
-	}
 	for _, topic := range snsTopics {
 		w.startSenders(ctx, topic, snsShare)
 	}
 	for i, q := range snsQueues {
 		w.startReceivers(q, i%sqsSettled, sqsSettled)
 	}
+	r := w.fork()
+	w.producing.Go(func() { w.changes.Rounds(ctx, r, math.MaxInt, snsRoundPause) })
 	w.producing.Wait()
 	return w.err()
 }
 
 func (w *SNS) Drain(ctx context.Context, e *Env) error {
-	if err := w.SQS.Drain(ctx, e); err != nil || w.unsubscribed == nil {
-		return err
-	}
-	conn, err := w.Dial(ctx, 0)
-	if err != nil {
-		return err
-	}
-	if err := conn.RequireMachineVersion(ctx, snsMachineVersion); !errors.Is(err, client.ErrUnsupported) {
-		return errors.Join(fmt.Errorf("subscribe: %w", w.unsubscribed), err, conn.Close())
-	}
-	w.Recorder.Event(history.Op{Client: w.Recorder.Client(), Workload: w.name, Kind: check.Unsupported})
-	return conn.Close()
+	return errors.Join(w.SQS.Drain(ctx, e), w.changes.Collect(ctx))
 }
 
 // Checkers has floors that the last seconds of an upgrade reach.
 func (w *SNS) Checkers(scale float64) []check.Checker {
 	return []check.Checker{check.SQS{Workload: w.Name(), Queues: snsQueues, Full: snsFull, MaxReceives: sqsMaxReceives, Floors: check.SQSFloors{
 		Confirmed: floor(150, scale), Healed: floor(10, scale), Changes: floor(4, scale), DeadLetters: floor(4, scale), Refused: floor(8, scale),
-	}}}
+	}}, check.SNSChanges{Workload: w.Name(), Changes: floor(6, scale), Overlaps: floor(2, scale), Arrivals: floor(2, scale)}}
 }
 
 // snsEntry returns the parameters of a publish. The first attempt at some messages is also for the full queue.

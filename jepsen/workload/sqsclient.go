@@ -179,8 +179,8 @@ func (c *sqsClient) call(ctx context.Context, action string, in sqsInput, out an
 	return err
 }
 
-// complete records the outcome of an operation.
-func (c *sqsClient) complete(place int, result sqsResult, err error) {
+// complete records the outcome of an operation, and returns it.
+func (c *sqsClient) complete(place int, result sqsResult, err error) history.Outcome {
 	outcome, code := history.Unknown, ""
 	if refusal, ok := errors.AsType[*sqsError](err); ok {
 		code = refusal.Code
@@ -199,6 +199,7 @@ func (c *sqsClient) complete(place int, result sqsResult, err error) {
 			o.Value = result.SequenceNumber
 		}
 	})
+	return outcome
 }
 
 // sqsEntry is an operation on one message.

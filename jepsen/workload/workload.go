@@ -85,7 +85,7 @@ type Set string
 
 // The sets. Those of SetCore use plain queues, those of SetFeatures one feature
 // of the broker each. SetBacklog has one workload whose messages wait for long.
-// SetProtocols is SetCore with a workload each of AMQP, SQS and SNS.
+// SetProtocols is SetCore with a workload each of AMQP 0-9-1, AMQP 1.0, SQS and SNS, and one of replays.
 const (
 	SetCore      Set = "core"
 	SetProtocols Set = "protocols"
@@ -102,7 +102,7 @@ func (s Set) Workloads() []Workload {
 	case SetCore:
 		return Core()
 	case SetProtocols:
-		return append(Core(), &AMQPWork{}, &SQS{}, &SNS{})
+		return append(Core(), &AMQPWork{}, &AMQP10Work{}, &SQS{}, &SNS{}, &Replay{})
 	case SetFeatures:
 		return Features()
 	case SetBacklog:
@@ -123,15 +123,6 @@ func Features() []Workload {
 		&Exclusive{}, &Throttle{}, &Desk{}, &Ranks{}, &Takes{}, &AMQPWork{}, &AMQPExchanges{},
 		&Schedules{}, &UniqueJobs{},
 	}
-}
-
-// NeedsVersion3 reports whether a workload cannot be set up in a cluster with an older machine version.
-func NeedsVersion3(w Workload) bool {
-	switch w.(type) {
-	case *Schedules, *UniqueJobs, *SQS, *SNS:
-		return true
-	}
-	return UsesAMQP(w)
 }
 
 // All returns new workloads of all sets, each once.

@@ -90,7 +90,7 @@ func (s *blockedSet) displace(user string, n int) (ended func() bool) {
 	}
 	departed := func(c *connection) bool { return c.lost.Load() || hasDeparted(c.socket.Conn) }
 	closeIf(true, func(c *connection) bool { return c.blocked.Load() && departed(c) })
-	closeIf(false, func(c *connection) bool { return c.alarmed.Load() && !c.channels.consumes() })
+	closeIf(false, func(c *connection) bool { return c.alarmed.Load() && !c.wire.consumes() })
 	if closed == nil {
 		closeIf(true, departed) // they wait for memory, and their messages would be stored soon
 	}
@@ -126,7 +126,7 @@ func (c *connection) displace(departed bool) {
 	c.port.metrics.displaced.WithLabelValues(strconv.FormatBool(departed)).Inc()
 	c.port.metrics.count(errDisplaced)
 	c.logEnd(errDisplaced.Text)
-	c.out.send(0, nil, &frame.ConnectionClose{Code: errDisplaced.Code, Text: errDisplaced.Text})
+	c.wire.sendClose(&failure{Error: errDisplaced}, false)
 	c.out.close() // a close-ok would say that the publishes are stored
 	if !departed {
 		c.port.o.Node.CountUnsent(c.shared.SentWithoutAcks.Count())
@@ -140,24 +140,23 @@ func (c *connection) displace(departed bool) {
 }
 
 // yields reports whether the publish that is being read must leave its memory to others. It lacks so many
-// bytes. The transaction of a consumer never yields, because its acks may end the alarm. Nor does a consumer's
-// single small publish, behind which acks of other channels may wait in the socket.
+// bytes. A consumer's single small publish never yields, because acks of other channels may wait behind it.
 func (c *connection) yields(a *budget.Account, lacks int) bool {
-	ch, pool := c.reading, a.Pool()
-	huge := pool == &c.port.o.Budget.LargeIn && int64(lacks) > pool.Limit()/blockedPart && !c.channels.consumes()
+	pool, large := a.Pool(), &c.port.o.Budget.LargeIn
+	huge := (pool == large || c.mayCome > 0) && int64(lacks+c.mayCome) > large.Limit()/blockedPart && !c.wire.consumes()
 	short := isShort(pool, lacks)
-	if ch == nil || (!huge && !short) || (ch.transacts && ch.consumes.Load()) {
+	m, properties := c.wire.mayYield()
+	if m == nil || (!huge && !short) {
 		return false
 	}
-	if a.Held()+lacks <= smallBytes && (pool.Used() < pool.Limit()/8*5 || c.channels.consumes()) {
+	if a.Held()+lacks <= smallBytes && (pool.Used() < pool.Limit()/8*5 || c.wire.consumes()) {
 		return false
 	}
-	m := &ch.content.publish
 	cause := c.port.blocked.cause(c.principal.User, c.vhost.Map(cmp.Or(m.Exchange, m.RoutingKey)))
 	if cause == api.CauseRate {
 		return short
 	}
-	return (huge || cause != api.CauseNone) && c.leaderRefuses(&ch.content)
+	return (huge || cause != api.CauseNone) && c.leaderRefuses(m, properties)
 }
 
 // isShort reports whether a pool has no more bytes for blocked publishes.
@@ -174,8 +173,8 @@ type question struct {
 
 // leaderRefuses reports whether a publish would wait for the broker. A refusal blocks the connection, and the block
 // outlasts it by a few seconds. So when a queue gets room, the publishes that already hold memory go first.
-func (c *connection) leaderRefuses(m *content) bool {
-	q := question{exchange: m.publish.Exchange, key: m.publish.RoutingKey, begun: c.port.blocked.begun.Load()}
+func (c *connection) leaderRefuses(m *frame.BasicPublish, properties []byte) bool {
+	q := question{exchange: m.Exchange, key: m.RoutingKey, begun: c.port.blocked.begun.Load()}
 	if at := c.asked.refusedAt; c.blocked.Load() && (at.IsZero() || time.Since(at) < askPause) {
 		return true // to ask again about a publish that may pass would fill the log
 	}
@@ -183,7 +182,7 @@ func (c *connection) leaderRefuses(m *content) bool {
 		return false
 	}
 	switch {
-	case c.session.waits(&m.publish, m.properties):
+	case c.session.waits(m, properties):
 		c.asked = question{refusedAt: time.Now()}
 	case c.blocked.Load():
 		c.asked = question{}

@@ -18,13 +18,14 @@ import (
 // contentSlack is enough for the method and the header frame of most messages.
 const contentSlack = 256
 
-// openChannel is a channel from channel.open to the last channel.close-ok. It implements channel.Sender.
+// openChannel is a channel from channel.open to the last channel.close-ok. It implements channel.Sender and
+// channel.Closer.
 type openChannel struct {
-	conn      *connection
+	conn      *wire091
 	number    uint16
 	memory    *budget.Account
 	handler   handler
-	commands  commandQueue
+	commands  commandQueue[command]
 	muted     atomic.Bool // the handler's frames are dropped
 	failure   atomic.Pointer[failure]
 	sentClose atomic.Bool
@@ -48,9 +49,9 @@ type openChannel struct {
 	confirms  bool // or for confirms
 }
 
-func newOpenChannel(c *connection, number uint16, memory *budget.Account) *openChannel {
+func newOpenChannel(c *wire091, number uint16, memory *budget.Account) *openChannel {
 	ch := &openChannel{conn: c, number: number, memory: memory, content: content{limits: c.shared}}
-	ch.handler = c.session.open(&channel.Link{Connection: c.shared, Sender: ch})
+	ch.handler = c.session.open(&channel.Link{Connection: c.shared, Sender: ch, Closer: ch})
 	c.port.metrics.channels.Inc()
 	return ch
 }
@@ -78,6 +79,8 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		ch.transacts = true
 		ch.conn.transacts.Store(true)
 		ch.conn.mustRead.Store(true)
+	case *frame.TxCommit, *frame.TxRollback:
+		ch.content.uncommitted = 0
 	case *frame.BasicConsume, *frame.BasicGet:
 		ch.consumes.Store(true)
 		ch.conn.mustRead.Store(true)
@@ -85,11 +88,8 @@ func (ch *openChannel) receive(f frame.Frame) error {
 		ch.confirms = true
 		ch.conn.mustRead.Store(true)
 	}
-	if consume, ok := m.(*frame.BasicConsume); ok {
-		ch.conn.port.notePriority(consume, ch.conn.peer.remote)
-	}
-	if (ch.confirms || ch.transacts || mayHold(m)) && !ch.conn.endsAtLoss.Swap(true) {
-		ch.conn.changes.notify()
+	if ch.confirms || ch.transacts || mayHold(m) {
+		ch.conn.noteHolds()
 	}
 	c := command{method: m, size: len(f.Payload)}
 	ch.noteMethod(&c, f.Payload)
@@ -129,7 +129,7 @@ func (ch *openChannel) receiveWhileClosing(f frame.Frame) error {
 			ch.finish()
 			ch.conn.channels.remove(ch) // first, because the client may open it again at once
 			if ch.conn.failure.Load() == nil {
-				ch.conn.out.send(ch.number, nil, &frame.ChannelCloseOk{})
+				ch.conn.send(ch.number, nil, &frame.ChannelCloseOk{})
 			}
 		}})
 	}
@@ -161,6 +161,9 @@ func (ch *openChannel) receiveContent(f frame.Frame) error {
 	defer ch.content.reset()
 	switch {
 	case err == nil:
+		if ch.transacts {
+			ch.content.uncommitted += ch.content.held
+		}
 		ch.notePublish(&publish)
 		ch.submit(publish)
 	case channel.ErrorOf(err).Hard():
@@ -305,7 +308,7 @@ func (ch *openChannel) finish() {
 		c.port.metrics.count(f.Error)
 		ch.logFailure(f)
 		ch.sentClose.Store(true)
-		c.out.send(ch.number, nil, &frame.ChannelClose{Code: f.Code, Text: f.Text, Cause: f.cause})
+		c.send(ch.number, nil, &frame.ChannelClose{Code: f.Code, Text: f.Text, Cause: f.cause})
 	}
 }
 
@@ -326,34 +329,27 @@ func (ch *openChannel) logFailure(f *failure) {
 	if ch.timedOut.Load() || (declares && f.Code == frame.NotFound) {
 		return
 	}
-	c := ch.conn
-	client := "user " + c.principal.User
-	if name := textIn(c.properties, "connection_name"); name != "" {
-		client += fmt.Sprintf(", connection %.64q", name)
-	}
-	c.port.o.Refusals.Log(slog.LevelWarn, "", fmt.Sprintf("AMQP channel closed: %d %s (%s)", f.Code, f.Text, client), c.peer.remote)
+	ch.conn.logClient(fmt.Sprintf("AMQP channel closed: %d %s", f.Code, f.Text))
 }
 
 // Send implements channel.Sender.
 func (ch *openChannel) Send(methods ...frame.Method) {
-	ch.conn.out.send(ch.number, &ch.muted, methods...)
+	ch.conn.send(ch.number, &ch.muted, methods...)
 }
 
 // SendContent implements channel.Sender.
 func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, leased *client.MessageID, written func()) bool {
-	out := ch.conn.out
-	if channel.IsLarge(len(body)) || (leased != nil && len(body) > budget.SmallBytes) {
-		return out.add(&ch.muted, mark{written: written, body: ch.shareBody(body, leased)}, func(b []byte) []byte {
-			return frame.AppendHeader(frame.AppendMethod(b, ch.number, m), ch.number, frame.Header{BodySize: uint64(len(body)), Properties: properties})
-		})
+	c := ch.conn
+	if sharesBody(body, leased) {
+		return c.sendShared(&ch.muted, frame.NewContent(ch.number, m, properties, len(body), c.frameMax), body, leased, written)
 	}
-	return out.add(&ch.muted, mark{written: written}, func(b []byte) []byte {
-		b = slices.Grow(b, len(properties)+len(body)+len(body)/(out.frameMax-frame.Overhead)*frame.Overhead+contentSlack)
-		return frame.AppendContent(frame.AppendMethod(b, ch.number, m), ch.number, properties, body, out.frameMax)
+	return c.out.add(&ch.muted, mark{written: written}, func(b []byte) []byte {
+		b = slices.Grow(b, len(properties)+len(body)+len(body)/(c.frameMax-frame.Overhead)*frame.Overhead+contentSlack)
+		return frame.AppendContent(frame.AppendMethod(b, ch.number, m), ch.number, properties, body, c.frameMax)
 	})
 }
 
-// TimeOut implements channel.Sender. The reply begins like RabbitMQ's.
+// TimeOut implements channel.Closer. The reply begins like RabbitMQ's.
 func (ch *openChannel) TimeOut(queue, consumerTag string, limit time.Duration) {
 	c := ch.conn
 	holder := "basic.get"
@@ -367,7 +363,7 @@ func (ch *openChannel) TimeOut(queue, consumerTag string, limit time.Duration) {
 		"Ack sooner, or raise x-consumer-timeout or the policy's consumer-timeout of queue '%s'", ch.number, limit.Milliseconds(), queue), 0)
 }
 
-// Fail implements channel.Sender. It mutes at once, so that no later confirm covers a failed publish.
+// Fail implements channel.Closer. It mutes at once, so that no later confirm covers a failed publish.
 func (ch *openChannel) Fail(err error, cause frame.ID) {
 	if wasMuted := ch.muted.Swap(true); !wasMuted || channel.ErrorOf(err).Hard() {
 		ch.fail(err, cause)

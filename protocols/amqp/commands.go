@@ -54,15 +54,15 @@ func (c *command) bytes() int64 {
 	return int64(commandBytes + c.size + len(c.properties) + len(c.body))
 }
 
-// commandQueue lets one goroutine at a time run the commands of a channel, in their order.
-type commandQueue struct {
+// commandQueue lets one goroutine at a time run the commands of a channel or link, in their order.
+type commandQueue[C any] struct {
 	mu      sync.Mutex
 	busy    bool // a goroutine has the turn
-	waiting []command
+	waiting []C
 }
 
 // takeTurn reports whether the queue was idle. The caller then has the turn.
-func (q *commandQueue) takeTurn() bool {
+func (q *commandQueue[C]) takeTurn() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	idle := !q.busy
@@ -71,7 +71,7 @@ func (q *commandQueue) takeTurn() bool {
 }
 
 // push adds a command, and reports whether the caller has got the turn.
-func (q *commandQueue) push(c command) bool {
+func (q *commandQueue[C]) push(c C) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	idle := !q.busy
@@ -80,7 +80,7 @@ func (q *commandQueue) push(c command) bool {
 }
 
 // next returns the waiting commands. If there are none, it ends the caller's turn.
-func (q *commandQueue) next() []command {
+func (q *commandQueue[C]) next() []C {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	waiting := q.waiting

@@ -1,11 +1,11 @@
 package amqp
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,9 +35,6 @@ const (
 // deathRoom is the part of the node's limit for a message that is kept for the header x-death.
 const deathRoom = 16 << 10
 
-// getsMax limits the gets that run at once, each of which may hold a whole message.
-const getsMax = 16
-
 var errStopping = frame.Errorf(frame.ConnectionForced, "broker forced connection closure with reason 'shutdown'")
 
 // failure is why the door closes a connection or channel.
@@ -46,10 +43,33 @@ type failure struct {
 	cause frame.ID
 }
 
+// wire is the part of a connection that knows the form of its frames: wire091 or wire10.
+type wire interface {
+	// read handles the client's frames until the connection ends, and then discards them.
+	read()
+	heartbeatFrame() []byte
+	// awaitOwed waits for the commands that the client takes for done.
+	awaitOwed()
+	// closeChannels closes all channels or links behind their commands, and waits for that.
+	closeChannels()
+	// sendClose sends the last frames. f is nil if the connection has not failed.
+	sendClose(f *failure, requested bool)
+	// sendBlocked tells the client why its publishes wait, or with "" that they go on.
+	sendBlocked(reason string)
+
+	channelCount() int
+	// consumes reports whether an open channel or link has asked for messages.
+	consumes() bool
+	// mayYield returns the publish that is being read, or nil if there is none or it must never yield. Its properties
+	// are empty if they have not been read yet. Only the reader calls it.
+	mayYield() (m *frame.BasicPublish, properties []byte)
+}
+
 // connection is an AMQP connection after its handshake. It ends in one of three ways: the client asks for
 // it, the door fails it, or the socket is lost. The last two can follow on any other.
 type connection struct {
 	agreement
+	wire     wire
 	port     *Port
 	socket   *socket
 	nc       net.Conn // the socket, or TLS on it
@@ -58,13 +78,9 @@ type connection struct {
 	shared   *channel.Connection
 	accounts accounts
 	session  session
-	channels channelSet
-	gets     chan struct{} // has a value for each get that runs
-	reading  *openChannel  // of the last content frame, or nil; only the reader uses it
-	reserved int           // bytes of the frame that is being read; likewise
-	asked    question      // the last one to the leader; likewise
-	streak   *streak       // or nil; likewise
-	mayAck   bool          // the client has asked for messages that it must ack; likewise
+	reserved int      // bytes of the frame that is being read; only the reader uses it
+	mayCome  int      // bytes that may follow in a message whose size is not known yet; likewise
+	asked    question // the last one to the leader; likewise
 
 	renewals chan access.Principal // from the reader to endWithJWT; nil without a JWT
 
@@ -82,7 +98,6 @@ type connection struct {
 
 	changes gate         // of queued, blocked, endsAtLoss and the owed commands
 	queued  atomic.Int64 // bytes of the commands that wait in channels
-	owed    atomic.Int32 // owed commands that have not run yet: see repeats.go
 	blocked atomic.Bool  // by the broker
 	alarmed atomic.Bool  // blocked for an alarm or a held queue, not for a rate
 
@@ -103,13 +118,13 @@ type connection struct {
 	failure   atomic.Pointer[failure]
 }
 
-// newConnection connects to the broker, and answers connection.open.
-func newConnection(h *handshake, s *socket) (_ *connection, err error) {
+// open connects to the broker. The caller then answers the client's open, and runs the connection.
+func (c *connection) open(h *handshake, w wire, memory frame.Memory) (err error) {
 	p := h.port
-	c := &connection{agreement: h.agreement, port: p, socket: s, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
+	c.agreement, c.wire, c.port, c.socket, c.nc, c.frames = h.agreement, w, p, h.socket, h.nc, h.frames
 	if hasJWT(c.principal) {
 		if timeLeft(c.principal) <= 0 {
-			return nil, c.peer.refuse(errExpired)
+			return c.peer.refuse(errExpired)
 		}
 		c.renewals = make(chan access.Principal)
 	}
@@ -117,14 +132,17 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	c.hurried, c.hurry = newSignal()
 	c.deaf, c.markDeaf = newSignal()
 	if err := c.openAccounts(); err != nil {
-		return nil, err
+		return err
 	}
-	c.out = newWriter(h.frameMax, c.accounts.unwritten)
+	c.out = newWriter(c.accounts.unwritten)
+	if !c.peer.encrypted {
+		c.out.direct = newDirectWriter(c.socket.Conn)
+	}
 	c.shared = &channel.Connection{
 		Vhost: c.vhost, User: c.principal.User, Login: c.login, Rules: p.o.Node.Rules, Product: textIn(c.properties, "product"),
 		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2), BodyMax: p.o.BodyMax,
 		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
-		Blocked: c.blocked.Load,
+		Blocked: c.blocked.Load, QueueType: p.o.QueueType,
 	}
 	c.cleanup, c.giveUp = context.WithCancel(context.Background())
 	c.shared.Flushing, c.stopFlush = context.WithCancel(c.cleanup)
@@ -134,21 +152,20 @@ func newConnection(h *handshake, s *socket) (_ *connection, err error) {
 	defer cancel()
 	c.session, err = p.connect(ctx, sessionOptions{
 		port: p.o, shared: c.shared, principal: withoutExpiry(c.principal), remote: c.peer.remote, memory: c.accounts.idle,
-		name:     textIn(c.properties, "connection_name"),
-		channels: c.channels.count, channelMax: int(c.channelMax), blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
+		client:     Client{Name: c.name, Container: c.container, Vhost: string(c.vhost), Since: c.socket.since, Channels: w.channelCount},
+		channelMax: int(c.channelMax), blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
 	})
 	if err != nil {
 		c.giveUp()
 		c.accounts.close()
 		if ctx.Err() != nil || channel.ErrorOf(err).Code == frame.ConnectionForced {
-			return nil, notReady(err)
+			return notReady(err)
 		}
-		return nil, channel.ErrorOf(err)
+		return channel.ErrorOf(err)
 	}
 	_ = c.nc.SetDeadline(time.Time{}) // if it is closed, reading fails
-	h.source.patience, h.source.inflow, h.frames.Memory = 2*c.heartbeat, c.shared.Inflow, c
-	c.out.send(0, nil, &frame.ConnectionOpenOk{})
-	return c, nil
+	h.source.patience, h.source.inflow, h.frames.Memory = c.patience, c.shared.Inflow, memory
+	return nil
 }
 
 // newSignal returns a channel, and a function that closes it and may be called more than once.
@@ -169,7 +186,8 @@ func (c *connection) run() {
 	read, hasRead := newSignal()
 	running.Go(func() {
 		defer hasRead()
-		c.read()
+		defer c.hurry() // the client no longer waits
+		c.wire.read()
 	})
 	running.Go(c.write)
 	if why := c.session.wait(c.ending); why != nil {
@@ -191,7 +209,7 @@ func (c *connection) write() {
 		defer ticker.Stop()
 		ticks = ticker.C
 	}
-	if c.out.run(c.nc, ticks) == nil {
+	if c.out.run(c.nc, ticks, c.wire.heartbeatFrame()) == nil {
 		return
 	}
 	if !c.endsAtLoss.Load() { // the socket may still have publishes, so the reader goes on to its end
@@ -249,7 +267,7 @@ func (c *connection) limitClosing() {
 	select {
 	case <-c.hurried:
 		if c.failure.Load() == nil {
-			c.awaitOwed()
+			c.wire.awaitOwed()
 		}
 		c.awaitWork()
 		c.stopWork()
@@ -279,16 +297,7 @@ func (c *connection) awaitWork() {
 // closeSession closes the channels behind their commands, and then the connection to the broker.
 func (c *connection) closeSession() {
 	defer c.giveUp()
-	var closing sync.WaitGroup
-	for _, ch := range c.channels.close() {
-		closing.Add(1)
-		ch.submit(command{step: func() {
-			defer closing.Done()
-			ch.finish()
-			c.channels.remove(ch)
-		}})
-	}
-	closing.Wait()
+	c.wire.closeChannels()
 	c.stopWork()
 	c.session.close(c.cleanup)
 }
@@ -301,16 +310,14 @@ func (c *connection) sayGoodbye(read <-chan struct{}) {
 	if c.lost.Load() && !c.isEvicted() {
 		return
 	}
-	if f := c.failure.Load(); f != nil {
+	f := c.failure.Load()
+	if f != nil {
 		c.port.metrics.count(f.Error)
 		if f.Error != errStopping {
 			c.logEnd(f.Text)
 		}
-		c.out.send(0, nil, &frame.ConnectionClose{Code: f.Code, Text: f.Text, Cause: f.cause})
 	}
-	if c.requested.Load() {
-		c.out.send(0, nil, &frame.ConnectionCloseOk{})
-	}
+	c.wire.sendClose(f, c.requested.Load())
 	c.out.close()
 	c.saidGoodbye.Store(true)
 	for {
@@ -398,76 +405,34 @@ func (c *connection) countBlock(n int, reason string) {
 		return
 	}
 	c.port.blocked.set(c, blocked)
-	var m frame.Method = &frame.ConnectionUnblocked{}
 	if blocked {
-		m = &frame.ConnectionBlocked{Reason: frame.ShortText(reason)}
 		c.port.metrics.blocked.Inc()
 	} else {
 		c.port.metrics.blocked.Dec()
 	}
-	if c.understands("connection.blocked") {
-		c.out.send(0, nil, m)
+	c.wire.sendBlocked(reason)
+}
+
+// logClient logs something about the client, with its user and the name of its connection.
+func (c *connection) logClient(text string) {
+	client := "user " + c.principal.User
+	if name := cmp.Or(c.name, c.container); name != "" {
+		client += fmt.Sprintf(", connection %.64q", name)
+	}
+	c.port.o.Refusals.Log(slog.LevelWarn, "", fmt.Sprintf("%s (%s)", text, client), c.peer.remote)
+}
+
+// countDiscarded counts a publish that has arrived after the end of the connection.
+func (c *connection) countDiscarded() {
+	c.port.metrics.discarded.Inc()
+	if c.port.stopping.Err() != nil {
+		c.port.discardedAtStop.Add(1)
 	}
 }
 
-// channelSet has the channels of a connection, by number.
-type channelSet struct {
-	mu     sync.Mutex
-	all    map[uint16]*openChannel
-	closed bool
-}
-
-func (s *channelSet) get(number uint16) *openChannel {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.all[number]
-}
-
-func (s *channelSet) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.all)
-}
-
-// add creates a channel, and returns false after close.
-func (s *channelSet) add(number uint16, create func() *openChannel) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return false
+// noteHolds sets endsAtLoss.
+func (c *connection) noteHolds() {
+	if !c.endsAtLoss.Swap(true) {
+		c.changes.notify()
 	}
-	if s.all == nil {
-		s.all = map[uint16]*openChannel{}
-	}
-	s.all[number] = create()
-	return true
-}
-
-func (s *channelSet) remove(ch *openChannel) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.all[ch.number] == ch {
-		delete(s.all, ch.number)
-		ch.memory.Close()
-	}
-}
-
-// consumes reports whether an open channel has asked for messages.
-func (s *channelSet) consumes() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, ch := range s.all {
-		if ch.consumes.Load() {
-			return true
-		}
-	}
-	return false
-}
-
-// close returns the last channels.
-func (s *channelSet) close() []*openChannel {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = true
-	return slices.Collect(maps.Values(s.all))
 }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
-	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 var (
@@ -375,17 +374,6 @@ func TestChannelErrorsAreLoggedAtALimitedRate(t *testing.T) {
 }
 
 // FuzzConnection checks that no input stops the port from cleaning up, or from serving the next client.
-func TestTheLogNamesConsumerPrioritiesOnce(t *testing.T) {
-	withScene(t, 8, func(s *scene) {
-		c := s.connect(usual)
-		for priority, lines := range []int{0, 1, 1} {
-			c.send(1, &frame.BasicConsume{Arguments: table.Table{}.With("x-priority", table.Int(int64(priority)))})
-			time.Sleep(time.Minute)
-			require.Equal(s, lines, strings.Count(s.logged(), "x-priority"))
-		}
-	})
-}
-
 func FuzzConnection(f *testing.F) {
 	for _, v := range violations {
 		f.Add(true, v.wire)

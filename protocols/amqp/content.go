@@ -3,6 +3,7 @@ package amqp
 import (
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -19,6 +20,8 @@ type content struct {
 	body       []byte // the frames so far, if the body has several
 	size       int    // of the whole body
 	held       int    // of the connection's Inflow
+
+	uncommitted int // bytes of the earlier messages of the channel's transaction
 }
 
 // add takes the next frame of a message. The last frame returns the whole body, which like the properties is
@@ -37,8 +40,10 @@ func (c *content) add(f frame.Frame) (body []byte, whole bool, err error) {
 	case len(f.Payload) == c.size:
 		return f.Payload, true, nil
 	}
-	if c.body == nil {
+	if c.body == nil && channel.IsLarge(c.size) {
 		c.body = make([]byte, 0, c.size)
+	} else if c.body == nil {
+		c.body = transport.FrameBuffer(c.size)
 	}
 	c.body = append(c.body, f.Payload...)
 	return c.body, len(c.body) == c.size, nil
@@ -52,21 +57,31 @@ func (c *content) begin(payload []byte) error {
 	if err := table.CheckProperties(h.Properties); err != nil {
 		return frame.Errorf(frame.FrameError, "cannot decode the properties of a message: %v", err)
 	}
-	if most := min(c.limits.BodyMax, c.limits.MessageMax-len(h.Properties)); most < 0 || h.BodySize > uint64(most) {
-		return frame.Errorf(frame.PreconditionFailed, "message size %d is larger than configured max size %d, with properties of %d bytes: see --message-max",
-			h.BodySize, max(most, 0), len(h.Properties))
+	if err := checkSize(c.limits, len(h.Properties), h.BodySize); err != nil {
+		return err
 	}
 	c.size, c.properties = int(h.BodySize), append(c.properties[:0], h.Properties...)
-	if err := c.limits.Inflow.Reserve(c.size + len(h.Properties)); err != nil {
+	if err := c.limits.Inflow.Reserve(c.size+len(h.Properties), c.uncommitted); err != nil {
 		return err
 	}
 	c.expects, c.held = frame.TypeBody, c.size+len(h.Properties)
 	return nil
 }
 
+func checkSize(limits *channel.Connection, properties int, body uint64) error {
+	if most := min(limits.BodyMax, limits.MessageMax-properties); most < 0 || body > uint64(most) {
+		return frame.Errorf(frame.PreconditionFailed, "message size %d is larger than configured max size %d, with properties of %d bytes: see --message-max",
+			body, max(most, 0), properties)
+	}
+	return nil
+}
+
 // reset prepares for the next message.
 func (c *content) reset() {
 	c.limits.Inflow.Add(-c.held, -c.held)
+	if !channel.IsLarge(c.size) { // a large body is shared, and a small one was copied
+		transport.FreeFrameBuffer(c.body)
+	}
 	c.expects, c.held, c.body, c.properties = 0, 0, nil, c.properties[:0]
 	if cap(c.properties) > keptBytes {
 		c.properties = nil

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"errors"
 	"time"
 
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -30,6 +31,29 @@ func withoutExpiry(p access.Principal) access.Principal {
 		p.Identity.Expires = never
 	}
 	return p
+}
+
+// updateSecret lets the connection outlive the token of its login. AMQP has no answer "try later", so a secret
+// that cannot be checked now ends the connection with 320, after which libraries connect again.
+func (c *connection) updateSecret(secret string) error {
+	if c.principal.User == access.AnonymousUser {
+		return nil
+	}
+	who, err := c.peer.loginWithPassword(c.login, secret)
+	if err == nil {
+		err = c.peer.checkRenewal(c.principal, who)
+	}
+	if errors.Is(err, errNotReady) {
+		return forced(err)
+	}
+	if e, ok := errors.AsType[*frame.Error](err); ok && e.Code == frame.ConnectionForced {
+		return e // the secret may be right
+	}
+	if err != nil {
+		return frame.Errorf(frame.NotAllowed, "New secret was refused: %v", err)
+	}
+	c.renew(who)
+	return nil
 }
 
 // renew goes on with another secret of the same user.

@@ -48,13 +48,14 @@ func TestTheServerHasAllPropertiesOfRabbitMQ(t *testing.T) {
 
 func TestOtherProtocolsGetTheHeaderOf091(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
-		for _, first := range []string{"AMQP\x00\x01\x00\x00", "AMQP\x01\x01\x08\x00", "GET / HTTP/1.1\r\n\r\n"} {
+		for _, first := range []string{"AMQP\x00\x01\x00\x00", "AMQP\x03\x01\x00\x00", "AMQP\x01\x01\x08\x00", "GET / HTTP/1.1\r\n\r\n"} {
 			c := s.dial()
 			c.write([]byte(first))
 			answer, err := io.ReadAll(c.nc)
 			require.NoError(s, err)
 			require.Equal(s, frame.Protocol, string(answer))
 		}
+		require.Contains(s, s.logged(), "AMQP 1.0, which needs machine version 11")
 	})
 }
 
@@ -206,10 +207,10 @@ func TestAnOpenThatMayWorkLaterOnlyClosesTheSocket(t *testing.T) {
 		"no leader": func(s *scene) {
 			s.connector = func(context.Context, sessionOptions) (session, error) { return nil, refusedOpen(client.ErrNoLeader) }
 		},
-		"not upgraded": func(s *scene) { // the node lags behind for too long
+		"it stays busy": func(s *scene) { // until the time to open has passed
 			s.connector = func(ctx context.Context, _ sessionOptions) (session, error) {
 				<-ctx.Done()
-				return nil, refusedOpen(client.ErrUnsupported)
+				return nil, refusedOpen(transport.Errorf(api.CodeBusy, "it stays busy"))
 			}
 		},
 	} {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	amqp10 "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
@@ -262,9 +264,74 @@ func TestEveryProtocolNamesAHeldQueueAndServesOthers(t *testing.T) {
 	for queue, waits := range map[string]bool{"orders": true, "other": false} {
 		before, err := conn.Queue(t.Context(), queue)
 		require.NoError(t, err)
-		require.Equal(t, waits, conn.RouteWaits(t.Context(), client.Route{Exchange: "amq.topic", Keys: []string{queue}}))
+		require.Equal(t, waits, conn.Internal().RouteWaits(t.Context(), client.Route{Exchange: "amq.topic", Keys: []string{queue}}))
 		after, err := conn.Queue(t.Context(), queue)
 		require.NoError(t, err)
 		require.Equal(t, before.Ready, after.Ready)
 	}
+}
+
+func TestTheAcksOfABlockedPublisherGoOnInAMQP10(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t, "--memory-limit", "128MiB")
+	holdOrders(t, n)
+	p := connect(t, n, amqp10.ConnOptions{})
+	r := p.receiver("other", &amqp10.ReceiverOptions{Credit: 10})
+	blocked := p.sender("/exchanges/amq.topic/orders.new", nil)
+	var receipts []amqp10.SendReceipt
+	for range 1024 {
+		receipt, err := blocked.SendWithReceipt(p.ctx, amqp10.NewMessage(make([]byte, 100)), nil)
+		require.NoError(t, err)
+		receipts = append(receipts, receipt)
+	}
+	large := p.sender("/exchanges/amq.topic/orders.large", nil)
+	for sending := true; sending; { // the small ones must not have widened the window for these
+		sent := make(chan error, 1)
+		go func() { sent <- second(large.SendWithReceipt(p.ctx, amqp10.NewMessage(make([]byte, 100_000)), nil)) }()
+		select {
+		case err := <-sent:
+			require.NoError(t, err)
+		case <-time.After(300 * time.Millisecond):
+			sending = false
+		}
+	}
+	brief, cancel := context.WithTimeout(p.ctx, 200*time.Millisecond)
+	defer cancel()
+	require.ErrorContains(t, second(blocked.SendWithReceipt(brief, text("x"), nil)), "credit limit exceeded")
+	require.NoError(t, second(n.Conn.PublishBatch(p.ctx, "other", make([]client.Message, 100))))
+	for range 100 {
+		require.NoError(t, r.AcceptMessage(p.ctx, p.receive(r)))
+	}
+	p.awaitQueue("other", 0, 0)
+	require.Eventually(t, func() bool { return strings.Contains(metrics(t, n), "ferry_amqp_blocked_connections 1\n") }, amqptest.Patience, 10*time.Millisecond)
+
+	connect(t, n, amqp10.ConnOptions{}).must("DELETE", "/queues/orders/messages", nil)
+	for _, receipt := range receipts {
+		state, err := receipt.Wait(p.ctx)
+		require.NoError(t, err)
+		require.IsType(t, &amqp10.StateAccepted{}, state)
+	}
+}
+
+// No transfer tells the size of its message, so the door must ask the leader before it reads on.
+func TestASplitMessageToAHeldQueueStaysInItsSocket(t *testing.T) {
+	t.Parallel()
+	const size = 3 << 20
+	n := amqptest.Start(t, "--memory-limit", "128MiB", "--message-max", "3MiB")
+	holdOrders(t, n)
+	p := connect(t, n, amqp10.ConnOptions{})
+	s, sent := p.sender("/queues/orders", nil), make(chan error, 1)
+	go func() { sent <- s.Send(p.ctx, amqp10.NewMessage(make([]byte, size)), nil) }()
+	require.Eventually(t, func() bool { return strings.Contains(metrics(t, n), "ferry_amqp_blocked_connections 1\n") }, amqptest.Patience, 10*time.Millisecond)
+	pools := regexp.MustCompile(`ferry_budget_used_bytes\{pool="(?:publishes|large_in)"\} (\S+)`).FindAllStringSubmatch(metrics(t, n), -1)
+	require.Len(t, pools, 2)
+	for _, pool := range pools {
+		used, err := strconv.ParseFloat(pool[1], 64)
+		require.NoError(t, err)
+		require.Less(t, used, float64(size/4), pool[0])
+	}
+
+	require.NoError(t, second(n.Conn.PurgeQueue(p.ctx, "orders")))
+	require.NoError(t, amqptest.Receive(t, sent))
+	p.awaitQueue("orders", 1, 0)
 }

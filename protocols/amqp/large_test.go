@@ -3,6 +3,9 @@ package amqp_test
 import (
 	"bytes"
 	"crypto/rand"
+	"errors"
+	"net"
+	"sync"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -10,6 +13,74 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
+
+func TestATransactionAboveOneMiBIsCommittedAtEachNode(t *testing.T) {
+	t.Parallel()
+	body := make([]byte, 400_000)
+	rand.Read(body)
+	for _, n := range amqptest.StartCluster(t) {
+		ch := n.Channel()
+		_, err := ch.QueueDeclare("q", true, false, false, false, nil)
+		require.NoError(t, err)
+		require.NoError(t, ch.Tx())
+		for range 3 {
+			require.NoError(t, ch.Publish("", "q", true, false, amqp.Publishing{Body: body}))
+		}
+		require.NoError(t, ch.TxCommit())
+		for range 3 {
+			d, _, err := ch.Get("q", true)
+			require.NoError(t, err)
+			require.True(t, bytes.Equal(body, d.Body))
+		}
+	}
+}
+
+func TestAClientThatPausesInTheMiddleOfBodiesGetsThemWhole(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	var reads sync.Mutex
+	conn, err := amqp.DialConfig("amqp://guest:guest@"+n.Config.AMQP, amqp.Config{FrameSize: 10_000, Dial: func(network, addr string) (net.Conn, error) {
+		nc, err := net.Dial(network, addr)
+		if err == nil {
+			err = nc.(*net.TCPConn).SetReadBuffer(64 << 10)
+		}
+		return gatedReads{nc, &reads}, err
+	}})
+	require.NoError(t, err)
+	defer conn.Close()
+	ch, publisher := amqptest.Channel(t, conn), n.Channel()
+	_, err = ch.QueueDeclare("q", true, false, false, false, nil)
+	require.NoError(t, err)
+	deliveries, err := ch.Consume("q", "", true, false, false, false, nil)
+	require.NoError(t, err)
+
+	reads.Lock()
+	require.NoError(t, publisher.Tx())
+	var bodies [][]byte
+	for i := range 16 { // more than the buffers of the socket
+		body := make([]byte, []int{1_000_000 - i, 100 + i}[i%2])
+		rand.Read(body)
+		bodies = append(bodies, body)
+		require.NoError(t, errors.Join(publisher.Publish("", "q", true, false, amqp.Publishing{Body: body}), publisher.TxCommit()))
+	}
+	reads.Unlock()
+	for i, body := range bodies {
+		require.True(t, bytes.Equal(body, amqptest.Receive(t, deliveries).Body), "message %d", i)
+	}
+}
+
+// gatedReads begins no read while its mutex is locked.
+type gatedReads struct {
+	net.Conn
+	gate *sync.Mutex
+}
+
+func (c gatedReads) Read(b []byte) (int, error) {
+	c.gate.Lock()
+	b = b[:min(len(b), 30_000)]
+	c.gate.Unlock()
+	return c.Conn.Read(b)
+}
 
 func TestLargeMessages(t *testing.T) {
 	if testing.Short() {
@@ -62,7 +133,7 @@ func TestLargeMessages(t *testing.T) {
 		publish(t, ch, "nowhere", large)
 		require.True(t, bytes.Equal(large, amqptest.Receive(t, returns).Body))
 	})
-	run("are alone in a transaction", func(t *testing.T, ch *amqp.Channel) {
+	run("share their limit in a transaction", func(t *testing.T, ch *amqp.Channel) {
 		returns, closed := ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))
 		require.NoError(t, ch.Tx())
 		publish(t, ch, t.Name(), largest)
@@ -78,6 +149,10 @@ func TestLargeMessages(t *testing.T) {
 
 		publish(t, ch, t.Name(), large)
 		publish(t, ch, t.Name(), []byte("second"))
+		require.NoError(t, ch.TxCommit())
+
+		publish(t, ch, t.Name(), largest)
+		publish(t, ch, t.Name(), large)
 		amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.PreconditionFailed, "a transaction with several messages")
 	})
 	run("are direct replies", func(t *testing.T, ch *amqp.Channel) {

@@ -23,6 +23,10 @@ const blockedAfter = time.Second
 // memory. Many libraries, such as pika, neither read nor send while the program works on a message.
 const busyPatience = 30 * time.Second
 
+// windowPatience is how long a client of AMQP 1.0 may leave a message unfinished. While memory is short, its window has
+// one frame. So it cannot fill its socket ahead, and each further frame waits for a round trip and for its process.
+const windowPatience = 5 * time.Second
+
 var (
 	errStalledReader = frame.Errorf(frame.ConnectionForced,
 		"the client does not read its messages, and others need their memory: set a smaller prefetch, or raise --memory-limit")
@@ -64,6 +68,9 @@ func (c *connection) openAccounts() error {
 func (c *connection) publishPatience() time.Duration {
 	if c.transacts.Load() {
 		return busyPatience
+	}
+	if _, ok := c.wire.(*wire10); ok {
+		return windowPatience
 	}
 	return 0 // no program works in the middle of a message
 }
@@ -126,18 +133,9 @@ func (c *connection) Borrow(bytes int) bool { return c.accounts.idle.TakeSpare(b
 // Return implements frame.Memory.
 func (c *connection) Return(bytes int) { c.accounts.idle.Give(bytes) }
 
-// Reserve implements frame.Memory. The frame counts as an unfinished message until releaseFrame, unless it is
-// part of a body, whose memory was reserved with its header.
-func (c *connection) Reserve(f frame.Frame, bytes int) error {
-	c.releaseFrame()
-	c.reading = nil
-	if ch := c.channels.get(f.Channel); ch != nil && ch.content.expects == f.Type {
-		c.reading = ch
-		if bytes <= ch.content.held {
-			return nil
-		}
-	}
-	err := c.shared.Inflow.Reserve(bytes)
+// Reserve implements frame.Memory. The frame counts as an unfinished message until releaseFrame.
+func (c *connection) Reserve(_ frame.Frame, bytes int) error {
+	err := c.shared.Inflow.Reserve(bytes, 0)
 	if err == nil {
 		c.reserved = bytes
 	}

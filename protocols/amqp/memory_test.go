@@ -265,11 +265,30 @@ func TestInterleavedLargeMessagesWaitNeitherForEachOtherNorForSmallOnes(t *testi
 		require.Len(s, s.happened(), 1)
 
 		defer fill(&b.Publishes, 9).Close()
+		bodyFrames := frame.AppendContent(nil, 1, nil, make([]byte, largeBody), frameMax)[len(frame.AppendHeader(nil, 1, frame.Header{})):]
 		for _, c := range all {
-			c.write(message(2, "small", "x"), message(2, "k", strings.Repeat("x", 2<<20)), frame.AppendBody(nil, 1, make([]byte, largeBody), frameMax))
+			c.write(message(2, "small", "x"), message(2, "k", strings.Repeat("x", 2<<20)), bodyFrames)
 		}
 		require.Len(s, s.happened(), 4*len(all), "three publishes and a question each")
 		require.Zero(s, b.LargeIn.Used())
+	})
+}
+
+func TestATransactionAboveOneMiBWaitsForThePoolOfLargeMessages(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		pool, c, part := &s.port.o.Budget.LargeIn, s.connect(usual), message(1, "k", strings.Repeat("x", 400_000))
+		others := fill(pool, 9)
+		c.send(1, &frame.TxSelect{})
+		c.write(part, part, method(1, &frame.TxCommit{}), part, part)
+		synctest.Wait()
+		require.Zero(s, pool.Waiting(), "each transaction is small")
+		s.happened()
+
+		go c.write(part)
+		synctest.Wait()
+		require.Equal(s, 1, pool.Waiting())
+		others.Close()
+		require.Equal(s, []string{"publish k xxxxxxxxxx"}, s.happened())
 	})
 }
 

@@ -242,12 +242,6 @@ func TestBlockedPublishersDoNotUseUpTheLimitsOfConnections(t *testing.T) {
 	}
 }
 
-func TestAClusterBelowMachineVersion3RefusesToOpen(t *testing.T) {
-	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "2")
-	require.Regexp(t, "540 NOT_IMPLEMENTED - the cluster is not upgraded for AMQP yet: .*machine version 3.*--machine-version 2", refusal(t, n, false, "guest", "guest", "/"))
-}
-
 func TestAnOperatorSeesAndClosesConnections(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)

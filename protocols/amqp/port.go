@@ -10,9 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
 	"github.com/ferrymq/ferrymq/internal/budget"
-	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -34,16 +33,26 @@ type Node interface {
 	// LoginFailed audits a login that the door has refused itself.
 	LoginFailed(remote string, why error)
 	Rules() *access.Rules
+	// MachineVersion returns the lowest version of the shards.
+	MachineVersion() int
 	// Dial returns a connection to the broker inside of the process, with the rights of a principal.
-	// Lists of connections show name, which is the connection_name or "", and vhost, and call channels.
-	// Warnings call limits.
-	Dial(p access.Principal, remote, name, vhost string, channels func() int, limits func(limit.Report)) (net.Conn, error)
+	Dial(p access.Principal, remote string, c Client) (net.Conn, error)
 	// LeasedBody returns the body of a leased message, or nil if the message is gone. An error may pass.
 	LeasedBody(ctx context.Context, id api.MessageID, size int) ([]byte, error)
 	// FreeConnections returns how many more connections the broker accepts.
 	FreeConnections() int
 	// CountUnsent counts messages without acks that may be lost.
 	CountUnsent(messages int)
+}
+
+// Client is what operators see of a connection.
+type Client struct {
+	Name      string // its connection_name, or ""
+	Container string // its container ID in AMQP 1.0, or "" in 0-9-1
+	Vhost     string
+	Since     time.Time
+	Channels  func() int         // counts the open channels or links
+	Limits    func(limit.Report) // reports the use of the limits that the door enforces
 }
 
 // Options configure a Port.
@@ -55,6 +64,10 @@ type Options struct {
 	Connections int
 	// MessageMax is the node's limit for the size of a message, and BodyMax its --message-max.
 	MessageMax, BodyMax int
+	// QueueType is the default of the virtual hosts that have none. "" means classic.
+	QueueType string
+	// NoAnonymous switches off the mechanism ANONYMOUS of AMQP 1.0, which is the login guest with the password guest.
+	NoAnonymous bool
 	// Budget is that of the node.
 	Budget *budget.Budget
 	TLS    *transport.TLS // nil: none
@@ -75,7 +88,6 @@ type Port struct {
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 
-	ignoresPriority sync.Once
 	discardedAtStop atomic.Int64 // publishes; nobody reads the metric any more
 }
 
@@ -136,14 +148,4 @@ func (p *Port) serve(s *socket) {
 
 func (p *Port) logRefusal(remote, why string) {
 	p.o.Refusals.Log(slog.LevelWarn, "amqp", "AMQP connection refused: "+why, remote)
-}
-
-// notePriority logs the first consumer with a priority.
-func (p *Port) notePriority(m *frame.BasicConsume, remote string) {
-	value, _ := m.Arguments.Get("x-priority")
-	if priority, _ := value.Int(); priority != 0 {
-		p.ignoresPriority.Do(func() {
-			p.o.Refusals.Log(slog.LevelWarn, "", "an AMQP consumer has x-priority, which FerryMQ ignores: all consumers of a queue get messages", remote)
-		})
-	}
 }

@@ -118,7 +118,7 @@ func keyOf(method frame.Method, payload []byte) string {
 }
 
 // endStreak waits for the owed commands. The reader calls it before it submits any command outside the streak.
-func (c *connection) endStreak() {
+func (c *wire091) endStreak() {
 	if c.streak != nil {
 		c.streak = nil
 		c.shared.Inflow.Arrived()
@@ -126,10 +126,10 @@ func (c *connection) endStreak() {
 	}
 }
 
-func (c *connection) owesNothing() bool { return c.owed.Load() == 0 }
+func (c *wire091) owesNothing() bool { return c.owed.Load() == 0 }
 
 // awaitOwed lets the owed commands of a client that has left outlast an election.
-func (c *connection) awaitOwed() {
+func (c *wire091) awaitOwed() {
 	ctx, cancel := context.WithTimeout(c.port.stopping, owedTimeout)
 	defer cancel()
 	c.changes.await(ctx.Done(), c.owesNothing)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestARepeatedDeclarationRestoresWhatAnotherNodeHasDeleted(t *testing.T) {
@@ -41,7 +42,7 @@ func TestARepeatedDeclarationRestoresWhatAnotherNodeHasDeleted(t *testing.T) {
 		for _, leader := range []string{"n2", "n3", "n1"} {
 			m.must(remove())
 			moved := make(chan error, 1)
-			go func() { moved <- cluster[2].Conn.TransferLeader(t.Context(), leader) }()
+			go func() { moved <- cluster[2].Conn.TransferShardLeader(t.Context(), api.MainShard, leader) }()
 			publish(fmt.Sprintf("without the %s, while %s becomes the leader", kind, leader))
 			m.must(<-moved)
 			m.must(remove())

@@ -170,6 +170,9 @@ func (s *scene) LeasedBody(context.Context, api.MessageID, int) (body []byte, er
 
 func (s *scene) FreeConnections() int { return 3 }
 
+// MachineVersion is that of a cluster whose upgrade is not finished.
+func (s *scene) MachineVersion() int { return MachineVersion10 - 1 }
+
 func (s *scene) CountUnsent(messages int) { s.set(func() { s.unsent += messages }) }
 
 func (s *scene) set(change func()) {
@@ -345,8 +348,8 @@ type rawClient struct {
 func (s *scene) dial() *rawClient {
 	ours, theirs := net.Pipe()
 	memory := channel.Accounts{Small: budget.Unlimited(), Large: budget.Unlimited()}
-	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax, memory)}
-	go func() { _ = c.out.run(ours, nil) }()
+	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(memory)}
+	go func() { _ = c.out.run(ours, nil, nil) }()
 	s.Cleanup(c.hangUp)
 	s.accepted <- theirs
 	synctest.Wait()
@@ -397,7 +400,9 @@ func (c *rawClient) write(parts ...[]byte) {
 	c.out.add(nil, mark{}, func(b []byte) []byte { return append(b, slices.Concat(parts...)...) })
 }
 
-func (c *rawClient) send(number uint16, methods ...frame.Method) { c.out.send(number, nil, methods...) }
+func (c *rawClient) send(number uint16, methods ...frame.Method) {
+	(&wire091{connection: connection{out: c.out}}).send(number, nil, methods...)
+}
 
 func method(number uint16, m frame.Method) []byte { return frame.AppendMethod(nil, number, m) }
 

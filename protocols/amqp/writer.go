@@ -9,7 +9,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
-	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
 
 const (
@@ -27,7 +26,7 @@ const (
 // writer gathers the frames of a connection, and writes all that have gathered at once. Sending never
 // blocks. The senders limit the unwritten bytes.
 type writer struct {
-	frameMax int
+	direct   *directWriter // nil with TLS
 	pool     *budget.Pool
 	memory   *budget.Account // of the pool; has the capacity of the batches, and the shared bodies that are not large
 	large    *budget.Account // has the large bodies
@@ -61,8 +60,8 @@ type mark struct {
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
-func newWriter(frameMax int, memory channel.Accounts) *writer {
-	return &writer{frameMax: frameMax, pool: memory.Small.Pool(), memory: memory.Small, large: memory.Large, wake: make(chan struct{}, 1)}
+func newWriter(memory channel.Accounts) *writer {
+	return &writer{pool: memory.Small.Pool(), memory: memory.Small, large: memory.Large, wake: make(chan struct{}, 1)}
 }
 
 // Unwritten returns how many bytes have been sent, but not yet taken by the socket.
@@ -124,9 +123,10 @@ func (w *writer) add(muted *atomic.Bool, then mark, appendTo func([]byte) []byte
 		b.counted += more
 	}
 	if then.body != nil {
+		w.memory.Force(then.body.frames.HeadLen())
 		w.accountOf(then.body).Force(then.body.size)
 		w.bodies = append(w.bodies, then.body)
-		w.sent.Add(int64(then.body.size))
+		w.sent.Add(int64(then.body.frames.Len()))
 		b.bodies++
 	}
 	then.end = len(b.bytes)
@@ -143,15 +143,6 @@ func (w *writer) newBatch() *batch {
 		return new(batch)
 	}
 	return batches.Get().(*batch)
-}
-
-func (w *writer) send(number uint16, muted *atomic.Bool, methods ...frame.Method) {
-	w.add(muted, mark{}, func(b []byte) []byte {
-		for _, m := range methods {
-			b = frame.AppendMethod(b, number, m)
-		}
-		return b
-	})
 }
 
 func (w *writer) signal() {
@@ -186,7 +177,7 @@ func (w *writer) take() (b *batch, last bool) {
 
 // run writes until close or an error. It sends a heartbeat if it has written nothing else since the
 // last tick. ticks may be nil.
-func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
+func (w *writer) run(to io.Writer, ticks <-chan time.Time, heartbeat []byte) error {
 	defer w.discard()
 	for idle := true; ; {
 		select {
@@ -194,7 +185,7 @@ func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
 			idle = false
 		case <-ticks:
 			if idle {
-				w.add(nil, mark{}, func(b []byte) []byte { return frame.Append(b, frame.Frame{Type: frame.TypeHeartbeat}) })
+				w.add(nil, mark{}, func(b []byte) []byte { return append(b, heartbeat...) })
 				w.unsignal()
 			}
 			idle = true
@@ -238,14 +229,19 @@ func (w *writer) write(to io.Writer, b *batch) error {
 		return nil
 	}
 	marks := b.marks
-	for done := 0; done < len(b.bytes); {
+	for done := 0; done < len(b.bytes) || len(marks) > 0; {
 		end := min(done+writeBytes, len(b.bytes))
 		if b.bodies > 0 {
 			end = min(end, marks[slices.IndexFunc(marks, func(m mark) bool { return m.body != nil })].end)
 		}
-		w.memory.Stall()
-		if err := w.writePart(to, b.bytes[done:end], end-done); err != nil {
-			return err
+		if done < end {
+			done += w.writeNow(b.bytes[done:end])
+		}
+		if done < end {
+			w.memory.Stall()
+			if err := w.writePart(to, b.bytes[done:end]); err != nil {
+				return err
+			}
 		}
 		for done = end; len(marks) > 0 && marks[0].end <= done; marks = marks[1:] {
 			m := &marks[0]
@@ -258,9 +254,11 @@ func (w *writer) write(to io.Writer, b *batch) error {
 			if m.written != nil {
 				m.written()
 			}
+			if m.body != nil && b.bodies > 0 { // the next one may take long
+				w.report()
+			}
 		}
-		w.reported.Store(w.written.Load())
-		w.progress.notify()
+		w.report()
 	}
 	w.memory.Resume()
 	w.memory.Give(b.counted)
@@ -272,11 +270,24 @@ func (w *writer) write(to io.Writer, b *batch) error {
 	return nil
 }
 
-// writePart writes frames, of which so many bytes were counted as sent.
-func (w *writer) writePart(to io.Writer, frames []byte, sent int) error {
+// report tells the waiting goroutines that the written bytes have had their callbacks.
+func (w *writer) report() {
+	w.reported.Store(w.written.Load())
+	w.progress.notify()
+}
+
+// writeNow writes as much of the parts as the socket takes without waiting.
+func (w *writer) writeNow(parts ...[]byte) int {
+	n := w.direct.write(parts...)
+	w.written.Add(int64(n))
+	return n
+}
+
+// writePart waits until the socket has taken the frames.
+func (w *writer) writePart(to io.Writer, frames []byte) error {
 	if _, err := to.Write(frames); err != nil {
 		return err
 	}
-	w.written.Add(int64(sent))
+	w.written.Add(int64(len(frames)))
 	return nil
 }

@@ -10,5 +10,5 @@
 // Start reading at port.go, which admits requests, and request.go, which is all that a door gets.
 // pool.go has the connections to the broker, and knows nothing of HTTP. listener.go limits connections,
 // and memory.go has what requests take from the node's budget. problem.go turns errors into statuses.
-// job.go runs work that outlasts its request.
+// job.go runs work that outlasts its request, and delete.go deletes queues as RabbitMQ does.
 package door

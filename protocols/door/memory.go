@@ -12,6 +12,9 @@ const (
 	// MaxBodyBytes leaves room for a message of 1 MiB, which an encoding can multiply by six. Only
 	// Request.Message reads more.
 	MaxBodyBytes = 8 << 20
+	// TxCopies is how often the messages of a transaction are in memory until its commit is answered: in the
+	// client's Tx, and in its frame at both ends of the connection to the broker.
+	TxCopies = 3
 	// socketBytes is the memory of a connection with a small request or a long poll: buffers and stacks.
 	socketBytes = 48 << 10
 	// callerBytes is the memory of both ends of a connection to the broker.

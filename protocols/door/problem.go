@@ -2,6 +2,7 @@ package door
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -71,15 +73,12 @@ func Problemf(code api.Code, format string, a ...any) *Problem {
 // Invalid returns the problem for a mistake in a request.
 func Invalid(format string, a ...any) *Problem { return Problemf(api.CodeInvalid, format, a...) }
 
-// plainText removes from the text of an error what only a Go program needs.
-var plainText = strings.NewReplacer("ferry: ", "", ": context deadline exceeded", "", "\n", "; ")
-
 // ProblemOf returns the problem for an error of the client or of the port.
 func ProblemOf(err error) *Problem {
 	if p, ok := errors.AsType[*Problem](err); ok {
 		return p
 	}
-	message := plainText.Replace(err.Error())
+	message := strings.ReplaceAll(errtext.Line(err), ": "+context.DeadlineExceeded.Error(), "") // only a Go program needs that
 	e, ok := errors.AsType[*client.Error](err)
 	switch {
 	case !ok:

@@ -143,6 +143,14 @@ func (r *Request) Message(w http.ResponseWriter) ([]byte, error) {
 // MessageMax returns the node's --message-max.
 func (r *Request) MessageMax() int { return r.port.o.MessageMax }
 
+// TxMax returns the bytes of headers and bodies that the node accepts in a transaction.
+func (r *Request) TxMax() int {
+	if most := r.MessageMax(); most > api.MaxMessageBytes {
+		return most + api.LargeHeaderBytes
+	}
+	return api.MaxOperationBytes
+}
+
 // readOnce returns the body, or errTooLarge. w is nil unless the body is a message.
 func (r *Request) readOnce(limit int, w http.ResponseWriter) ([]byte, error) {
 	if r.HTTP.ContentLength > int64(limit) {
@@ -214,14 +222,20 @@ func (r *Request) unpinBody() {
 func (r *Request) reserveLargeBody(w http.ResponseWriter, bytes int) error {
 	r.socket.work() // the caller is not slow meanwhile
 	defer r.socket.awaitCaller()
-	r.largeInput = r.holdingIn(&r.port.o.Budget.LargeIn)
-	if err := r.largeInput.grow(r.HTTP.Context(), 2*bytes); err != nil {
+	if err := r.ReserveLarge(2 * bytes); err != nil {
 		return err
 	}
 	r.unpinBody()
 	r.input.set(0)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTime(bytes))) // if it is closed, reading fails
 	return nil
+}
+
+// ReserveLarge waits for the memory of a large message or transaction on its way to the log, and holds it until
+// the request ends. A request may call it only once, because requests would otherwise wait for each other.
+func (r *Request) ReserveLarge(bytes int) error {
+	r.largeInput = r.holdingIn(&r.port.o.Budget.LargeIn)
+	return r.largeInput.grow(r.HTTP.Context(), bytes)
 }
 
 // KeepLarge counts a large message of the answer, which the broker has reserved until now. The request must not

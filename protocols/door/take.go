@@ -64,19 +64,16 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 		if p.waiting.Add(1) > int64(most) {
 			return nil, Problemf(api.CodeLimit, "this node has %d long polls, which is its limit (see --connections and --memory-limit)", most)
 		}
-		defer context.AfterFunc(p.stopping, cancel)()
 	}
 	o.Memory = &takeMemory{holding: &r.answer, socket: r.socket, keepLarge: r.KeepLarge, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
 	end := r.Identity().Expires
 	if end != 0 { // the shared connection may have a later JWT
 		defer time.AfterFunc(time.Until(time.Unix(end, 0)), cancel).Stop()
 	}
-	taken, err := c.Take(ctx, queue, o)
+	// To cancel a take that is on its way would strand its messages, because the node may stop before they are back.
+	taken, err := c.Internal().TakeUntil(ctx, p.stopping.Done(), queue, o)
 	if end != 0 && time.Now().Unix() >= end && (errors.Is(err, context.Canceled) || errors.Is(err, client.ErrClosed)) {
 		return nil, errExpired
-	}
-	if p.stopping.Err() != nil && errors.Is(err, context.Canceled) {
-		return nil, nil // the client returns any leases that it still gets
 	}
 	if p.stopping.Err() == nil && errors.Is(err, client.ErrClosed) && !errors.Is(err, client.ErrUnknownOutcome) {
 		return nil, errLoggedOut // the pool closes a connection that is in use for no other reason

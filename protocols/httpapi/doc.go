@@ -9,7 +9,8 @@
 //
 // Start reading at the table in routes.go. A route names the fields that it accepts (fields.go).
 // query.go and json.go read those, and refuse everything else before a handler runs. The handlers
-// are in queues.go, topics.go, publish.go and leases.go.
+// are in queues.go, topics.go, publish.go, leases.go, exchanges.go, schedules.go, definitions.go, trace.go and
+// identity.go. settings.go has the fields for the settings of queues.
 //
 // The package is a part of the program, not of the library: its API may change in any release. To run a
 // broker in a test, use package ferrytest.

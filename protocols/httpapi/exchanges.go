@@ -2,12 +2,14 @@ package httpapi
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"iter"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/receivers"
@@ -166,7 +168,7 @@ func unbind(c *call) error {
 	list := func(f client.BindingFilter) iter.Seq2[client.BindingInfo, error] {
 		return c.conn.Bindings(c.Context(), f)
 	}
-	switch existed, err := c.conn.UnbindIfBound(c.Context(), view.AsStored(b, list)); {
+	switch existed, err := c.conn.Internal().UnbindIfBound(c.Context(), view.AsStored(b, list)); {
 	case err != nil:
 		return err
 	case !existed:
@@ -184,32 +186,58 @@ type bindingList struct {
 // listBindings lists the bindings from the exchange of the path, or to its queue.
 func listBindings(c *call) (err error) {
 	filter := client.BindingFilter{Source: c.exchange, Destination: c.queue}
-	if filter.After, err = parsePosition(c.text(afterBinding)); err != nil {
-		return at(afterBinding.name, err)
+	if filter.After, err = c.bindingAt(c.text(afterBinding), filter); err != nil {
+		return err
 	}
 	var list bindingList
 	var last client.Binding
-	list.Bindings, list.More, err = page(c, c.conn.Bindings(c.Context(), filter), func(b client.BindingInfo) view.Binding {
+	list.Bindings, list.More, err = pageWithin(c, c.conn.Bindings(c.Context(), filter), func(b client.BindingInfo) view.Binding {
 		last = b.Binding
 		return view.BindingOf(b)
-	})
+	}, func(b client.BindingInfo) int { return len(b.Arguments) })
 	if err != nil {
 		return err
 	}
 	if list.More {
-		list.Next = base64.RawURLEncoding.EncodeToString(transport.Marshal(&last))
+		list.Next = positionOf(last)
 	}
 	return c.answer(http.StatusOK, list)
 }
 
-// parsePosition returns the binding of bindingList.Next, or nil for "".
-func parsePosition(next string) (*client.Binding, error) {
-	if next == "" {
+// positionOf returns the bindingList.Next behind a binding. Large arguments would not fit into a URL, so their
+// hash follows a dot in their place.
+func positionOf(b client.Binding) string {
+	var hash string
+	if len(b.Arguments) > api.MaxBindingArgumentBytes {
+		hash, b.Arguments = "."+hashOf(b.Arguments), nil
+	}
+	return base64.RawURLEncoding.EncodeToString(transport.Marshal(&b)) + hash
+}
+
+func hashOf(arguments []byte) string { return fmt.Sprintf("%x", sha256.Sum256(arguments)) }
+
+// bindingAt returns the binding of a positionOf, or nil for "". If one with large arguments is gone, the list goes
+// on with the bindings that have replaced it.
+func (c *call) bindingAt(position string, filter client.BindingFilter) (*client.Binding, error) {
+	if position == "" {
 		return nil, nil
 	}
+	text, hash, hashed := strings.Cut(position, ".")
 	var b api.Binding
-	if data, err := base64.RawURLEncoding.DecodeString(next); err != nil || transport.Unmarshal(data, &b) != nil {
-		return nil, errors.New("it must be the field next of the page before")
+	if data, err := base64.RawURLEncoding.DecodeString(text); err != nil || transport.Unmarshal(data, &b) != nil {
+		return nil, at(afterBinding.name, errors.New("it must be the field next of the page before"))
 	}
-	return &client.Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Arguments: b.Arguments}, nil
+	filter.After = &client.Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Arguments: b.Arguments}
+	if !hashed {
+		return filter.After, nil
+	}
+	for other, err := range c.conn.Bindings(c.Context(), filter) {
+		if err != nil || other.Source != b.Source || other.Key != b.Key || other.Destination != b.Destination {
+			return filter.After, err
+		}
+		if hashOf(other.Arguments) == hash {
+			return &other.Binding, nil
+		}
+	}
+	return filter.After, nil
 }

@@ -2,12 +2,15 @@ package httpapi_test
 
 import (
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 func TestExchangesRouteToTheQueuesThatAreBound(t *testing.T) {
@@ -49,6 +52,24 @@ func TestBindingsAreListedInPagesAndRemovedAsTheyAreListed(t *testing.T) {
 	remove := "DELETE exchanges/amq.match/bindings?destination=q&key=a&arguments=" + url.QueryEscape(`{"n":7}`)
 	c.want(204, remove)
 	c.want(404, remove)
+}
+
+func TestPagesGoOnBehindALargeSubscriptionOfSNS(t *testing.T) {
+	t.Parallel()
+	c := caller{T: t, node: doortest.Start(t)}
+	_, err := c.node.Conn.CreateExchange(t.Context(), "topic", client.Exchange{Labels: map[string]string{snstopic.Label: "true"}})
+	require.NoError(t, err)
+	c.want(201, "PUT queues/q")
+	revision := func(n int64) client.Binding {
+		arguments := table.Append(nil, "DeliveryPolicy", table.Text(`{"a":"`+strings.Repeat("x", 32_000)+`"}`))
+		return client.Binding{Source: "topic", Destination: "q", Key: snstopic.Key("topic", "q"), Arguments: arguments.With(snstopic.Revision, table.Int(n))}
+	}
+	require.NoError(t, c.node.Conn.Bind(t.Context(), revision(1)))
+	require.NoError(t, c.node.Conn.Bind(t.Context(), revision(2)))
+	next := c.want(200, "GET exchanges/topic/bindings?limit=1").has("bindings.0.arguments.revision", 1, "more", true).str("next")
+	c.want(200, "GET exchanges/topic/bindings?after="+next).has("bindings.0.arguments.revision", 2, "bindings.1", nil)
+	require.NoError(t, c.node.Conn.Unbind(t.Context(), revision(1)))
+	c.want(200, "GET queues/q/bindings?after="+next).has("bindings.0.arguments.revision", 2, "bindings.1", nil)
 }
 
 func TestPublishThatIsNotMandatorySucceedsWhenNobodyListens(t *testing.T) {

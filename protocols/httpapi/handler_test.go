@@ -315,6 +315,18 @@ func settleResults(c caller, q string) {
 	c.want(200, "GET queues/"+q).has("acked", 1, "retrying", 1, "dead", 1, "leased", 1)
 }
 
+func TestACommitMayExceedOneMiB(t *testing.T) {
+	t.Parallel()
+	c, q := caller{T: t, node: doortest.Start(t)}, "q"
+	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
+	c.want(201, "PUT queues/"+q)
+	item := func(size int) string { return `{"to":"` + q + `","body":"` + strings.Repeat("x", size) + `"}` }
+	c.with("Traceparent", parent).want(200, "POST commit", `{"publish":[`, item(400_000), ",", item(1<<20), ",", item(400_000), `]}`)
+	c.takeOne(q, "").has("header.traceparent.0", parent)
+	c.takeOne(q, "").has("header.traceparent", nil) // it would have become a large message
+	require.Len(c, c.takeOne(q, "").str("body"), 400_000)
+}
+
 func commitIsAtomic(c caller, q string) {
 	c.want(201, "PUT queues/"+q)
 	c.want(201, "PUT queues/"+q+".out", `{"max_messages":1}`)

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/protocols/door"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // maxWait is the longest wait of a take.
@@ -159,6 +160,11 @@ func commit(c *call) error {
 		return err
 	}
 	c.addTrace(all)
+	if size := totalBytes(all); size > api.MaxOperationBytes {
+		if err := c.ReserveLarge(door.TxCopies * size); err != nil {
+			return err
+		}
+	}
 	tx, err := c.transaction(all)
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -11,17 +10,21 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/text/escape"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// partBytes is how much of a large body is encoded at a time. Base64 needs a multiple of three.
+// partBytes is how much of a longer body is encoded at a time. Base64 needs a multiple of three.
 const partBytes = 48 << 10
 
 func isLarge(m *client.Message) bool { return m != nil && len(m.Body) > api.MaxMessageBytes }
 
-// takenJSON returns the JSON of a message. It removes a large body from both, and returns it.
+func hasParts(m *client.Message) bool { return m != nil && len(m.Body) > partBytes }
+
+// takenJSON returns the JSON of a message. It removes a body with several parts from both, and returns it.
 func takenJSON(t *client.Taken) (v view.Taken, large []byte) {
-	if !isLarge(&t.Message) {
+	if !hasParts(&t.Message) {
 		return view.TakenOf(t), nil
 	}
 	large, t.Body = t.Body, nil
@@ -32,7 +35,7 @@ func takenJSON(t *client.Taken) (v view.Taken, large []byte) {
 
 // browsedJSON is like takenJSON.
 func browsedJSON(m *client.BrowsedMessage) (v view.Browsed, large []byte) {
-	if !isLarge(m.Message) {
+	if !hasParts(m.Message) {
 		return view.BrowsedOf(m), nil
 	}
 	large, m.Message.Body = m.Message.Body, nil
@@ -71,28 +74,17 @@ func writeLarge(w io.Writer, object any, body []byte) error {
 	name, encode := base64Body.name, base64.StdEncoding.AppendEncode
 	isText := utf8.Valid(body)
 	if isText {
-		name, encode = textBody.name, appendEscaped
+		name, encode = textBody.name, escape.JSON.Append
 	}
-	out = append(out[:len(out)-1], `,"`+name+`":"`...)
+	buffer := transport.FrameBuffer(2 * partBytes) // enough for base64, and for most texts
+	defer transport.FreeFrameBuffer(buffer)
+	out = append(append(buffer, out[:len(out)-1]...), `,"`+name+`":"`...)
 	for ; len(body) > 0 && err == nil; out = out[:0] {
 		n := min(len(body), partBytes)
-		for isText && n < len(body) && !utf8.RuneStart(body[n]) {
-			n++
-		}
 		if out, body = encode(out, body[:n]), body[n:]; len(body) == 0 {
 			out = append(out, "\"}\n"...)
 		}
 		_, err = w.Write(out)
 	}
 	return err
-}
-
-// appendEscaped appends a string of JSON without its quotes.
-func appendEscaped(to, text []byte) []byte {
-	buffer := bytes.NewBuffer(to)
-	enc := json.NewEncoder(buffer)
-	enc.SetEscapeHTML(false)
-	_ = enc.Encode(string(text)) // a buffer takes every string
-	all := buffer.Bytes()
-	return append(all[:len(to)], all[len(to)+1:len(all)-len("\"\n")]...)
 }

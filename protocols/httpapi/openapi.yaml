@@ -213,7 +213,7 @@ paths:
     post:
       operationId: commit
       summary: Settle and publish in one step, all or nothing
-      description: At most 1,000 items and 1 MiB of messages (a single one may be larger), all in one shard.
+      description: At most 1,000 items in a request of 8 MiB, all in one shard. The messages together may have the node's --message-max.
       parameters: [*traceparent]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/Commit"}}}}
       responses:
@@ -413,10 +413,81 @@ paths:
         "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
         default: *error
 
+  /v1/histories:
+    get:
+      operationId: list_histories
+      summary: List the histories on whose names the user has a right
+      parameters: *list
+      responses:
+        "200": {description: "Ordered by name, which is SOURCE.history.", content: {application/json: {schema: {$ref: "#/components/schemas/HistoryList"}}}}
+        default: *error
+  /v1/histories/{source}:
+    parameters:
+      - &source {name: source, in: path, required: true, schema: *string, description: "A queue, topic, exchange or SNS topic."}
+    put:
+      operationId: keep_history
+      summary: Create a history or change the given limits, and become its owner
+      parameters:
+        - {name: force, in: query, schema: *boolean, description: Accept a lower limit that permanently deletes messages.}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/HistorySettings"}}}}
+      responses:
+        "201": {description: It was created., content: *outcome}
+        "200": {description: It was changed., content: *outcome}
+        default:
+          description: If a new history lacks a size, the status is 400, and fits has a body with sizes.
+          content: {application/json: {schema: {$ref: "#/components/schemas/KeepFailure"}}}
+    get:
+      operationId: show_history
+      summary: Show the limits of a history, and how far it reaches back
+      responses:
+        "200": {description: The history., content: {application/json: {schema: {$ref: "#/components/schemas/History"}}}}
+        default: *error
+    delete:
+      operationId: delete_history
+      summary: Stop keeping, and permanently delete the history
+      parameters:
+        - {name: if_empty, in: query, schema: *boolean, description: Refuse if it has messages.}
+      responses: *done
+  /v1/histories/{source}/replay:
+    parameters: [*source]
+    post:
+      operationId: start_replay
+      summary: Start to publish the messages of a history to a queue, or continue the unfinished replay of the same messages
+      parameters:
+        - {name: to, in: query, schema: *text, description: "The queue that gets the messages. The default is the source, if that is a queue."}
+        - {name: as, in: query, schema: *text, description: "The queue whose bindings, filter and form apply. The default is that of to."}
+        - {name: all, in: query, schema: *boolean, description: "Select every message, whatever the bindings and filters are."}
+        - {name: since, in: query, schema: *text, description: "An age such as 3h, or a time such as 2027-01-09T14:00:00Z. The default is the oldest message."}
+        - {name: until, in: query, schema: *text, description: "Like since, and not included. The default is now. The word subscribed selects the messages that the queue has never got."}
+        - {name: id, in: query, schema: *text, description: "Only the message with this ID, in place of a range."}
+        - {name: rate, in: query, schema: {type: integer, minimum: 0, maximum: 2147483647}, description: Messages per second; 0 is no limit.}
+        - {name: partial, in: query, schema: *boolean, description: Accept a range that the history does not have in full. Otherwise that gives 409 conflict.}
+        - {name: dry_run, in: query, schema: *boolean, description: Only count the messages.}
+      responses:
+        "202":
+          description: The cluster runs it.
+          headers:
+            Location: {schema: *string, description: The path that shows its progress.}
+          content: &replay {application/json: {schema: {$ref: "#/components/schemas/Replay"}}}
+        "200": {description: The result of a dry run., content: {application/json: {schema: {$ref: "#/components/schemas/ReplayCount"}}}}
+        default: *error
+  /v1/queues/{queue}/replay:
+    parameters: [*queue]
+    get:
+      operationId: show_replay
+      summary: Show the progress of the last replay into a queue
+      responses: &replayed
+        "200": {description: The replay., content: *replay}
+        default: *error
+    delete:
+      operationId: cancel_replay
+      summary: End the unfinished replay into a queue for good; the messages that it has published stay
+      responses: *replayed
+
   /v1/definitions:
     get:
       operationId: export_definitions
-      summary: Export the shards, queues, topics, subscriptions, exchanges, bindings and schedules that the user may see
+      summary: Export the shards, queues, topics, subscriptions, exchanges, bindings, schedules and histories that the user may see
       parameters:
         - {name: prefix, in: query, schema: *text, description: Only names that begin with it. The file keeps it.}
       responses:
@@ -427,8 +498,8 @@ paths:
       summary: Make the cluster match a file of definitions
       parameters:
         - {name: dry_run, in: query, schema: *boolean, description: Only return the changes.}
-        - {name: prune, in: query, schema: *boolean, description: "Permanently delete what the file lacks, but no queue with messages or consumers."}
-        - {name: force, in: query, schema: *boolean, description: "With prune, also delete queues with consumers or messages. The messages are lost."}
+        - {name: prune, in: query, schema: *boolean, description: "Permanently delete what the file lacks, but no queue or history with messages or consumers."}
+        - {name: force, in: query, schema: *boolean, description: "With prune, also delete queues and histories with consumers or messages. The messages are lost."}
         - {name: prefix, in: query, schema: *text, description: Change and delete only names that begin with it.}
       requestBody:
         description: YAML or JSON of at most 1 MiB.
@@ -548,6 +619,15 @@ components:
         group: *text
         tenant: *text
         priority: *priority
+    HistorySettings:
+      type: object
+      additionalProperties: false
+      description: A new history needs all three limits. The oldest messages leave at the first of them.
+      properties:
+        exchange: {type: boolean, description: The source is an exchange or SNS topic. Needed only if a queue or topic has its name too.}
+        for_ms: {<<: *ten_years, minimum: 1000, description: How long a message is kept.}
+        max_bytes: {type: integer, format: int64, minimum: 1, description: On the disk of each node.}
+        max_memory: {type: integer, format: int64, minimum: 1, description: In the memory of each node.}
     Batch:
       type: object
       additionalProperties: false
@@ -766,6 +846,7 @@ components:
         dead_letter_owner: *string
         owned: *boolean
         owner_detached: *boolean
+        dormant: *boolean
         oldest_ready: *time
         breaker: {$ref: "#/components/schemas/Breaker"}
         limits:
@@ -782,6 +863,8 @@ components:
         tenant_weights: {type: object, additionalProperties: *integer, description: Those above 1. Lists leave them out.}
         drops: {type: object, additionalProperties: *integer, description: Dropped messages by reason. Lists leave them out.}
         subscription: {$ref: "#/components/schemas/Subscription"}
+        history: {$ref: "#/components/schemas/History"}
+        replay: {$ref: "#/components/schemas/Replay"}
         shard: &sharded {type: string, description: Only in a cluster with shards.}
         durability: *sharded
     QueueList:
@@ -874,6 +957,7 @@ components:
         arguments: {type: object, additionalProperties: true}
         owner: *string
         stopped: {type: boolean, description: The owner lacks a right.}
+        no_queue: {type: boolean, description: It is a subscription of SNS whose queue does not exist.}
     BindingList:
       type: object
       required: [bindings, more]
@@ -922,6 +1006,73 @@ components:
         more: *more
         next: {type: string, description: The parameter after for the next page.}
 
+    History:
+      type: object
+      required: [name, source, exchange, for_ms, max_bytes, max_memory, messages]
+      properties:
+        name: {type: string, description: "SOURCE.history, by which the routes of queues browse, delete and purge its messages."}
+        source: *string
+        exchange: *boolean
+        for_ms: *integer
+        max_bytes: *integer
+        max_memory: *integer
+        shared: {type: boolean, description: The two limits are those of all histories of SNS's ArchivePolicy in the shard.}
+        messages: *integer
+        bytes: *integer
+        memory: *integer
+        oldest: *time
+        whole_since: {<<: *time, description: It has every later message. Absent if it lacks none.}
+        reach_ms: {<<: *integer, description: How long it keeps a message at the traffic so far. Less than for_ms if a size comes first.}
+        kept: {<<: *integer, description: Messages since it was created.}
+        expired: {<<: *integer, description: Messages that have left at their age.}
+        cut: {<<: *integer, description: "Messages that have left earlier, at a size."}
+        owner: *string
+        stopped: {type: boolean, description: "It gets no messages, because its owner lacks a right on the source."}
+        no_source: {type: boolean, description: The source was deleted.}
+    HistoryList:
+      type: object
+      required: [histories, more]
+      properties:
+        histories: {type: array, items: {$ref: "#/components/schemas/History"}}
+        more: *more
+    KeepFailure:
+      type: object
+      properties:
+        <<: *failure
+        fits: {$ref: "#/components/schemas/HistorySettings"}
+    Replay:
+      type: object
+      required: [id, source, to, state, started, handled, total, published, skipped, missing]
+      properties:
+        id: *integer
+        source: *string
+        to: *string
+        as: *string
+        all: *boolean
+        since: *string
+        until: *string
+        message: {type: string, description: The parameter id.}
+        rate: *integer
+        partial: *boolean
+        state: {type: string, enum: [running, stopped, done, cancelled], description: The same request continues a stopped one.}
+        failure: {type: string, description: Why it has stopped.}
+        owner: {type: string, description: The user with whose rights it runs.}
+        started: *time
+        continued: {type: boolean, description: "The request has found this replay, and started none."}
+        handled: {<<: *integer, description: The messages of the range that it has looked at.}
+        total: {<<: *integer, description: All messages of the range.}
+        published: *integer
+        skipped: {<<: *integer, description: Unique jobs that the queue had already.}
+        missing: &missing {<<: *integer, description: "Messages that the history lacks, or that cannot be published."}
+        cut: &cut {<<: *time, description: "The oldest message of the history, if the range begins before it."}
+    ReplayCount:
+      type: object
+      required: [messages, repeats, missing]
+      properties:
+        messages: {<<: *integer, description: Those that the replay would publish.}
+        repeats: {<<: *integer, description: Those of them that the queue got when they were published.}
+        missing: *missing
+        cut: *cut
     Explanation:
       type: object
       required: [queue, reasons]
@@ -1004,7 +1155,7 @@ components:
       required: [action, kind, name, outcome]
       properties:
         action: {type: string, enum: [create, update, delete]}
-        kind: {type: string, enum: [shard, vhost, policy, queue, topic, subscription, exchange, binding, schedule]}
+        kind: {type: string, enum: [shard, vhost, policy, queue, topic, subscription, exchange, binding, schedule, history]}
         name: *string
         differences: {type: array, items: {type: object, required: [key], properties: {key: *string, from: *string, to: *string}}}
         outcome: {type: string, enum: [planned, done, failed, partial, unknown]}

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
@@ -16,8 +17,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -151,13 +155,15 @@ func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Trace": view.Trace{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
 		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": routed{}, "Identity": view.Identity{},
 		"Applied": definitions.Result{}, "ApplyFailure": applyFailure{},
+		"HistoryList": historyList{}, "KeepFailure": keepFailure{}, "Replay": view.Replay{}, "ReplayCount": view.ReplayCount{},
 	} {
 		checkType(t, name, spec(t).at("components", "schemas", name), reflect.TypeOf(v))
 	}
 }
 
-// neverSent are the fields of package view that only stale reads, consumers and searches of queues fill.
-var neverSent = []string{"unapplied_entries", "request", "deadline", "held", "searched"}
+// neverSent are the fields of package view that only stale reads, consumers and searches of queues fill, as
+// are all lists of view.Held.
+var neverSent = []string{"unapplied_entries", "request", "deadline", "searched"}
 
 func checkType(t *testing.T, place string, schema object, of reflect.Type) {
 	require.NotNil(t, schema, "%s is not described", place)
@@ -182,14 +188,38 @@ func checkType(t *testing.T, place string, schema object, of reflect.Type) {
 		want = "object"
 		var names []string
 		for _, f := range reflect.VisibleFields(of) {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" && !slices.Contains(neverSent, name) {
+			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" && !slices.Contains(neverSent, name) && f.Type != reflect.TypeFor[[]view.Held]() {
 				names = append(names, name)
 				checkType(t, place+"."+name, schema.at("properties", name), f.Type)
+			}
+		}
+		if of == reflect.TypeFor[view.Queue]() {
+			for name, v := range fullQueue(t) {
+				if !slices.Contains(names, name) {
+					names = append(names, name)
+					checkValue(t, place+"."+name, schema.at("properties", name), v)
+				}
 			}
 		}
 		assert.ElementsMatch(t, names, slices.Collect(maps.Keys(schema.at("properties"))), place)
 	}
 	assert.Equal(t, want, schema["type"], place)
+}
+
+// fullQueue returns the JSON of a queue that has every setting. They are no fields of view.Queue.
+func fullQueue(t *testing.T) (members map[string]any) {
+	q := settings.Queue{Owned: true}
+	for _, s := range settings.All {
+		if s.IsOption() {
+			s.Set(&q, map[settingtable.Kind]any{settingtable.Switch: true, settingtable.Count: 1, settingtable.Size: 1,
+				settingtable.Duration: time.Second, settingtable.Name: "x", settingtable.Text: "x"}[s.Kind])
+		}
+	}
+	q.DispatchQuota = client.PerMinute(1)
+	text, err := json.Marshal(view.QueueOf(client.QueueInfo{Rules: q.Rules(), OwnerDetached: true, Dormant: true}))
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(text, &members))
+	return members
 }
 
 // checkValue compares decoded JSON with a schema. Unlike JSON Schema, it accepts no field that is not described.

@@ -67,9 +67,6 @@ func showQueue(c *call) error {
 		return err
 	}
 	v := view.QueueOf(info)
-	if v.AMQPName, err = view.AMQPNameOf(c.Context(), c.conn, &info); err != nil {
-		return err
-	}
 	if err := v.AddDeclaration(c.Context(), c.conn, &info); err != nil {
 		return err
 	}
@@ -137,15 +134,25 @@ func listQueues(c *call) error {
 
 // page returns the beginning of a list, and whether it has more than the limit of the request.
 func page[T, V any](c *call, list iter.Seq2[T, error], convert func(T) V) (all []V, more bool, err error) {
+	return pageWithin(c, list, convert, func(T) int { return 0 })
+}
+
+// maxPageBytes ends a page after the item with which the sizes exceed it.
+const maxPageBytes = 4 << 20
+
+// pageWithin is like page, for items that may be large.
+func pageWithin[T, V any](c *call, list iter.Seq2[T, error], convert func(T) V, size func(T) int) (all []V, more bool, err error) {
 	all = []V{}
+	bytes := 0
 	for item, err := range list {
 		if err != nil {
 			return nil, false, err
 		}
-		if len(all) == cmp.Or(c.number(limit), maxItems) {
+		if len(all) == cmp.Or(c.number(limit), maxItems) || bytes > maxPageBytes {
 			return all, true, nil
 		}
 		all = append(all, convert(item))
+		bytes += size(item)
 	}
 	return all, false, nil
 }
@@ -188,7 +195,7 @@ type purged struct {
 func purge(c *call) error {
 	remove := c.conn.PurgeQueue
 	if c.is(purgeTaken) {
-		remove = c.conn.PurgeQueueAndTaken
+		remove = c.conn.Internal().PurgeQueueAndTaken
 	}
 	n, err := remove(c.Context(), c.queue)
 	if err != nil {
@@ -336,6 +343,9 @@ func redrive(c *call) error {
 	warning := ""
 	if err == nil && o.Follow && len(r.Holders) == 0 {
 		warning = letters.Unseen(c.Context(), c.conn, &info)
+	}
+	if o.Follow {
+		warning = cmp.Or(warning, letters.Parked(&info))
 	}
 	return c.answer(http.StatusOK, redriven{view.RedriveOf(o, r, func(err error) string { return door.ProblemOf(err).Message }), more, warning})
 }

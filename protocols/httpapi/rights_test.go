@@ -22,7 +22,7 @@ import (
 // rightsRow is a request with the rights that it needs. In all of its texts, $Q is a queue with a dead
 // letter and a message that is taken under the handle $H. $O is another queue, $T a topic, and $N a new name.
 // $T is also an exchange, to which it is bound itself, as is $O. $O has the schedule s, and the delayed
-// unique job "job" with the ID $I.
+// unique job "job" with the ID $I. For the routes of histories and replays, see addHistory.
 type rightsRow struct {
 	route, request, body string
 	needs                []string // such as "manage $Q"; "any" stands for each of the four rights
@@ -86,9 +86,17 @@ var rightsTable = []rightsRow{
 	{"pause_schedule", "POST schedules/$O/s/pause", "", []string{"manage $O"}},
 	{"resume_schedule", "POST schedules/$O/s/resume", "", []string{"manage $O", "publish $O"}},
 	{"run_schedule", "POST schedules/$O/s/run", "", []string{"manage $O", "publish $O"}},
+	{"list_histories", "GET histories", "", nil},
+	{"keep_history", "PUT histories/$Q", `{"for_ms":7200000}`, []string{"manage $Q", "consume $Q", "manage $Q.history"}},
+	{"show_history", "GET histories/$Q", "", []string{"any $Q.history"}},
+	{"delete_history", "DELETE histories/$Q", "", []string{"manage $Q.history"}},
+	{"start_replay", "POST histories/$Q/replay?to=$O&all=true", "", []string{"consume $Q.history", "publish $O"}},
+	{"show_replay", "GET queues/$N/replay", "", []string{"any $N"}},
+	{"cancel_replay", "DELETE queues/$N/replay", "", []string{"manage $N"}},
 	{"export_definitions", "GET definitions", "", nil},
 	{"apply_definitions", "POST definitions", "queues: [{name: $N}]", []string{"manage $N"}},
 	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-to: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
+	{"apply_definitions", "POST definitions", "histories: [{source: $O, for: 1h, max-bytes: 1MiB, max-memory: 1MiB}]", []string{"manage $O", "consume $O", "manage $O.history"}},
 	{"trace", "GET trace?id=job", "", []string{"look $O", "consume $O"}},
 	{"browse", "GET queues/$O/messages?sender_id=job", "", []string{"look $O", "consume $O"}},
 	{"whoami", "GET whoami", "", nil},
@@ -128,12 +136,34 @@ func TestRedriveWarnsOfATargetThatTheUserCannotSee(t *testing.T) {
 	require.Contains(t, s.sendAs(rightsRow{request: "POST queues/$Q/redrive"}, rights).str("warning"), "the right look")
 }
 
+func TestRedriveWarnsOfLettersThatWaitForRoom(t *testing.T) {
+	t.Parallel()
+	c := caller{T: t, node: doortest.Start(t)}
+	_, err := c.node.Conn.CreateQueueIfMissing(t.Context(), "q", client.QueueSettings{DLQMessages: 1})
+	require.NoError(t, err)
+	_, err = c.node.Conn.CreateQueueIfMissing(t.Context(), "other", client.QueueSettings{})
+	require.NoError(t, err)
+	for range 2 {
+		_, err = c.node.Conn.Publish(t.Context(), "q", client.Message{})
+		require.NoError(t, err)
+		for d, err := range c.node.Conn.Messages(t.Context(), "q") {
+			require.NoError(t, err)
+			require.NoError(t, d.Reject(t.Context(), "bad"))
+			break
+		}
+	}
+	require.Contains(t, c.send("POST queues/q/redrive?to=other", nil).str("warning"), "1 dead letter waited in q for room")
+}
+
 func TestARouteWorksWithExactlyItsRights(t *testing.T) {
 	t.Parallel()
 	node := doortest.StartSecure(t)
 	for i, row := range rightsTable {
 		t.Run(row.route, func(t *testing.T) {
 			s := newScene(caller{T: t, node: node}, fmt.Sprint("r", i))
+			if strings.HasSuffix(row.route, "_history") || strings.HasSuffix(row.route, "_replay") {
+				s.addHistory()
+			}
 			a := s.send(s.names.Replace(row.request), nil).has("error.code", "denied")
 			require.Equal(t, 401, a.StatusCode)
 			require.Equal(t, row.route, httpapi.RouteOf(a.Request))
@@ -159,7 +189,7 @@ func TestARouteWorksWithExactlyItsRights(t *testing.T) {
 
 // allRightsBut returns every right on the names of a scene, except one.
 func allRightsBut(lacking string) (all []string) {
-	for _, name := range []string{"$Q", "$O", "$T", "$N"} {
+	for _, name := range []string{"$Q", "$O", "$T", "$N", "$Q.history", "$O.history"} {
 		for _, right := range fourRights {
 			if lacking != right+" "+name && lacking != "any "+name {
 				all = append(all, right+" "+name)
@@ -217,8 +247,26 @@ func newScene(c caller, prefix string) *scene {
 	return s
 }
 
+// addHistory gives $Q a history with a message, whose replay waits at the full queue $N.
+func (s *scene) addHistory() {
+	ctx, conn, source, full := s.Context(), s.node.Conn, s.prefix+".q", s.prefix+".n"
+	require.NoError(s, conn.Keep(ctx, source, client.HistorySettings{For: time.Hour, MaxBytes: 1 << 16, MaxMemory: 1 << 16}))
+	require.NoError(s, conn.CreateQueue(ctx, full, client.QueueSettings{MaxMessages: 1}))
+	for _, queue := range []string{source, full} {
+		_, err := conn.Publish(ctx, queue, client.Message{})
+		require.NoError(s, err)
+	}
+	_, err := conn.StartReplay(ctx, source, client.ReplayOptions{To: full, All: true})
+	require.NoError(s, err)
+	s.before = s.state()
+}
+
 func (s *scene) state() string {
 	var b strings.Builder
+	for h, err := range s.node.Conn.Histories(s.Context(), s.prefix+".") {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, h.Name, h.Settings, h.Messages, h.Owner)
+	}
 	for q, err := range s.node.Conn.Queues(s.Context(), s.prefix+".") {
 		require.NoError(s, err)
 		fmt.Fprintln(&b, q.Name, q.Settings, q.Paused, q.Ready, q.Scheduled, q.Leased, q.Published, q.DeadLetterTarget)

@@ -92,6 +92,14 @@ var routes = []*route{
 	{"resume_schedule", "POST", "schedules/{target}/{schedule}/resume", nil, body{}, changeSchedule(client.Schedules.Resume)},
 	{"run_schedule", "POST", "schedules/{target}/{schedule}/run", nil, body{}, runSchedule},
 
+	{"list_histories", "GET", "histories", listParams, body{}, listHistories},
+	{"keep_history", "PUT", "histories/{source}", fields{force}, historyBody, keepHistory},
+	{"show_history", "GET", "histories/{source}", nil, body{}, showHistory},
+	{"delete_history", "DELETE", "histories/{source}", fields{ifEmpty}, body{}, deleteHistory},
+	{"start_replay", "POST", "histories/{source}/replay", replayParams, body{}, startReplay},
+	{"show_replay", "GET", "queues/{queue}/replay", nil, body{}, showReplay},
+	{"cancel_replay", "DELETE", "queues/{queue}/replay", nil, body{}, cancelReplay},
+
 	{"export_definitions", "GET", "definitions", fields{namePrefix}, body{}, exportDefinitions},
 	{"apply_definitions", "POST", "definitions", applyParams, definitionsBody, applyDefinitions},
 
@@ -104,6 +112,7 @@ var routes = []*route{
 type names struct {
 	queue, topic, exchange string
 	target, schedule       string
+	source                 string
 	handle                 client.Handle
 }
 
@@ -148,6 +157,8 @@ func (r *route) match(path string) (n names, ok bool) {
 			n.target = got
 		case want == "{schedule}":
 			n.schedule = got
+		case want == "{source}":
+			n.source = got
 		case want == "{handle}":
 			n.handle = client.Handle(got)
 		case want != got:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/protocols/door"
 )
 
@@ -17,11 +18,11 @@ var (
 	filter     = checked(text("filter"), client.CheckFilter)
 	isRequired = boolean("required")
 
-	topicFields        = fieldsFor(settings.Topics)
-	subscriptionFields = append(fieldsFor(settings.NewSubscriptions), filter, isRequired)
+	topicFields        = fieldsFor(settingtable.Topics)
+	subscriptionFields = append(fieldsFor(settingtable.NewSubscriptions), filter, isRequired)
 )
 
-func fieldsFor(scope settings.Scope) (all fields) {
+func fieldsFor(scope settingtable.Scope) (all fields) {
 	for _, s := range settings.For(scope) {
 		all = append(all, queueFields[slices.Index(settings.All, s)])
 	}
@@ -40,15 +41,15 @@ func settingFields() (all fields) {
 	for _, s := range settings.All {
 		f := text(s.Field)
 		switch s.Kind {
-		case settings.Number, settings.Count, settings.Size:
+		case settingtable.Number, settingtable.Count, settingtable.Size:
 			f = number(s.Field, min(0, lowest(s)), math.MaxInt64)
-		case settings.Duration:
+		case settingtable.Duration:
 			f = millis(s.Field, math.MaxInt64)
-		case settings.Switch:
+		case settingtable.Switch:
 			f = boolean(s.Field)
 		}
 		f.check = func(v any) error { return s.Check(s.FromJSON(v)) }
-		if s.Kind == settings.Name {
+		if s.Kind == settingtable.Name {
 			f = checked(f, checkNameOrNone)
 		}
 		if s == settings.DispatchRate {
@@ -77,11 +78,11 @@ func lowest(s *settings.Setting) int64 {
 func schemaOf(s *settings.Setting) map[string]any {
 	schema := map[string]any{"type": "string", "description": s.FieldHelp()}
 	switch s.Kind {
-	case settings.Switch:
+	case settingtable.Switch:
 		schema["type"] = "boolean"
-	case settings.Name, settings.Text:
+	case settingtable.Name, settingtable.Text:
 		schema["maxLength"] = client.MaxTextBytes
-	case settings.Word:
+	case settingtable.Word:
 		var words []any
 		for _, word := range s.Words {
 			words = append(words, word)
@@ -108,8 +109,8 @@ func describeSettings(d map[string]any) {
 		}
 		return at
 	}
-	for name, scope := range map[string]settings.Scope{
-		"QueueSettings": settings.Queues, "TopicSettings": settings.Topics, "SubscriptionSettings": settings.NewSubscriptions,
+	for name, scope := range map[string]settingtable.Scope{
+		"QueueSettings": settingtable.Queues, "TopicSettings": settingtable.Topics, "SubscriptionSettings": settingtable.NewSubscriptions,
 	} {
 		for _, s := range settings.For(scope) {
 			properties(name)[s.Field] = schemaOf(s)

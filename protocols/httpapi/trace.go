@@ -34,16 +34,16 @@ func (c *call) addTrace(all []client.Message) {
 		return
 	}
 	state := strings.Join(c.HTTP.Header.Values(traceState), ",")
-	room := api.MaxMessageBytes
-	if len(all) == 1 && isLarge(&all[0]) {
-		room = c.MessageMax() + api.LargeHeaderBytes
+	size, most := totalBytes(all), api.MaxMessageBytes
+	if size > most {
+		most = c.TxMax()
 	}
-	for i := range all {
-		room -= contentBytes(&all[i]) + traceRoom
+	if size+len(all)*traceRoom > most {
+		return
 	}
 	for i := range all {
 		m := &all[i]
-		if room < 0 || !takesTrace(m) {
+		if !takesTrace(m) {
 			continue
 		}
 		if m.Header == nil {
@@ -56,8 +56,20 @@ func (c *call) addTrace(all []client.Message) {
 	}
 }
 
-// takesTrace reports whether the headers of a message have no trace context, and room for one.
+// totalBytes returns the size of the headers and bodies of messages.
+func totalBytes(all []client.Message) (size int) {
+	for i := range all {
+		size += contentBytes(&all[i])
+	}
+	return size
+}
+
+// takesTrace reports whether the headers of a message have no trace context, and room for one. The context must
+// not make the message large, because some consumers cannot get such messages.
 func takesTrace(m *client.Message) bool {
+	if !isLarge(m) && contentBytes(m)+traceRoom > api.MaxMessageBytes {
+		return false
+	}
 	count := 0
 	for name, all := range m.Header {
 		if strings.EqualFold(name, traceParent) || strings.EqualFold(name, traceState) {

@@ -24,7 +24,7 @@ func overview(c *call) error {
 	var messages counts
 	var traffic stats
 	if c.o.Rules().User(c.user()).Monitors() {
-		if hidden, err = c.conn.HiddenTotals(c.Context()); err != nil {
+		if hidden, err = c.conn.Internal().HiddenTotals(c.Context()); err != nil {
 			return err
 		}
 		hidden.Sum.Shard = "hidden from " + c.user() // the key of its samples, which no queue has
@@ -124,8 +124,7 @@ func alarmsOf(g client.GroupInfo) (memory, disk bool) {
 		if !h.PublishersWait() {
 			continue
 		}
-		// A leader of release 0.7.0 names the cause only in the text.
-		if h.Cause == api.CauseMemory || (h.Cause == api.CauseNone && strings.Contains(h.Detail, "memory")) {
+		if h.Cause == api.CauseMemory {
 			memory = true
 		} else {
 			disk = true
@@ -203,8 +202,17 @@ func addConnections(l *list) error {
 	return l.eachConnection(func(i *client.ConnectionInfo) error {
 		return l.add(i.ID, func() any {
 			host, port := splitAddress(i.Addr)
-			return withPerson(object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": i.Vhost, "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
-				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}, i.Person)
+			o := object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": i.Vhost, "state": "running", "protocol": "AMQP 0-9-1", "channels": i.Channels,
+				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}
+			if i.Container != "" {
+				o["protocol"], o["container_id"] = "AMQP 1-0", i.Container
+			}
+			return withPerson(o, i.Person)
 		})
 	})
+}
+
+// closeConnection also takes a name whose slash is not escaped, as the tests of RabbitMQ's clients send it.
+func closeConnection(c *call) error {
+	return c.done(false, c.conn.CloseConnection(c.Context(), strings.TrimPrefix(c.path["node"]+"/"+c.path["name"], "/")))
 }

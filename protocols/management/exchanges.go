@@ -21,7 +21,7 @@ type exchange struct {
 }
 
 func (c *call) describeExchange(v vhost.Name, name string, e *client.ExchangeInfo) exchange {
-	d, m := declaration.DeclaredExchange(e.Exchange), meter{rates: c.rates}
+	d, m := declaration.DeclaredExchange(e.Name, e.Exchange), meter{rates: c.rates}
 	return exchange{declared{name, v, d.Type, d.Durable, d.AutoDelete, d.Arguments}, d.Internal, m.exchangeStats(e)}
 }
 
@@ -29,7 +29,7 @@ func (c *call) describeExchange(v vhost.Name, name string, e *client.ExchangeInf
 var builtInExchanges = append([]string{""}, api.StandardExchanges()...)
 
 // eachExchange visits the exchanges of the request's virtual host. A standard one is among them only while
-// it has a binding.
+// it has a binding or an alternate.
 func (c *call) eachExchange(visit func(*client.ExchangeInfo) error) error {
 	for e, err := range c.conn.Exchanges(c.Context(), c.prefix()) {
 		if err == nil && c.covers(e.Name) {
@@ -47,7 +47,7 @@ type builtInTraffic map[string][2]uint64
 
 func (c *call) readBuiltInTraffic() (builtInTraffic, error) {
 	all := builtInTraffic{}
-	for e, err := range c.conn.BuiltInExchanges(c.Context(), c.prefix()) {
+	for e, err := range c.conn.Internal().BuiltInExchanges(c.Context(), c.prefix()) {
 		if err != nil {
 			return nil, err
 		}

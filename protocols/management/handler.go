@@ -42,6 +42,8 @@ type Options struct {
 	Console string               // the path of the web console on this port; "": none
 	Logger  *slog.Logger         // for the messages that a change of policies deletes
 
+	QueueType string // the default of the virtual hosts that have none; "": classic
+
 	Node      Node     // for health checks
 	Listeners []string // all addresses of the node; likewise
 }

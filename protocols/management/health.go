@@ -92,10 +92,13 @@ func checkPort(c *call) error {
 	return nil
 }
 
+// amqpNames all mean the one listener for AMQP.
+var amqpNames = []string{"amqp", "amqp091", "amqp0.9.1", "amqp0-9-1", "amqp10", "amqp1.0", "amqp1-0"}
+
 func checkProtocols(c *call) error {
 	_, amqpPort := splitAddress(c.o.AMQP)
 	for name := range strings.SplitSeq(strings.ToLower(c.path["name"]), ",") {
-		if name != "http" && (amqpPort == 0 || (name != "amqp" && name != "amqp091")) {
+		if name != "http" && (amqpPort == 0 || !slices.Contains(amqpNames, name)) {
 			return fmt.Errorf("this node has no listener for %.20q", name)
 		}
 	}

@@ -6,6 +6,7 @@ func TestHealthChecksOfRabbitMQAndElasticMQ(t *testing.T) {
 	c, _ := start(t)
 	c.get("health/checks/local-alarms").has(`{"status": "ok"}`)
 	c.get("health/checks/protocol-listener/amqp,http")
+	c.get("health/checks/protocol-listener/amqp091,amqp10,AMQP1.0")
 	c.want(503, "GET health/checks/protocol-listener/amqp,mqtt").has(`{"status": "failed", "alarms": []}`)
 	c.want(503, "GET health/checks/port-listener/0")
 	c.user = ""

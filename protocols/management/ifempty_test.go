@@ -69,13 +69,3 @@ func TestIfEmptyRefusesForMessagesInStatesThatRabbitMQLacks(t *testing.T) {
 	_, err := n.Channel().QueueDelete("retry", true, true, false)
 	require.NoError(t, err)
 }
-
-func TestIfEmptyCountsOnlyReadyMessagesInMachineVersion5(t *testing.T) {
-	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "5")
-	c := tool{t, n.Node, "guest", "guest"}
-	fillWithoutReady(c, n)
-	c.want(204, "DELETE queues/%2F/retry?if-empty=true")
-	_, err := n.Channel().QueueDelete("dead", false, true, false)
-	require.NoError(t, err)
-}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/door"
 )
@@ -34,7 +35,7 @@ func busyQueue(t *testing.T, pool *budget.Pool) func() (published, delivered flo
 		require.NoError(t, m.measure(t.Context(), func() error {
 			age := uint64(time.Since(created).Seconds())
 			s := m.stats(&client.QueueInfo{Published: 10 * age, Delivered: 4 * age})
-			published, delivered = s[statPublished].perSecond, s[statDelivered].perSecond
+			published, delivered = s[health.Published].perSecond, s[health.Delivered].perSecond
 			return nil
 		}))
 		return published, delivered, time.Since(begin)
@@ -70,7 +71,7 @@ func TestARateForgetsOldTrafficAndSurvivesARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meter{rates: &rates{memory: budget.Unlimited()}}
 		for _, step := range [][2]uint64{{0, 0}, {500, 100}, {500, 0}, {20, 0}, {30, 2}} {
-			require.EqualValues(t, step[1], m.stats(&client.QueueInfo{Published: step[0]})[statPublished].perSecond)
+			require.EqualValues(t, step[1], m.stats(&client.QueueInfo{Published: step[0]})[health.Published].perSecond)
 			time.Sleep(usualWindow)
 		}
 	})

@@ -93,6 +93,16 @@ func describeProperties(encoded []byte) object {
 	return all
 }
 
+// protocol is the form of a message. That of AMQP 1.0 has its headers, TTL and priority in other fields.
+type protocol string
+
+func (p protocol) check() error {
+	if p != "" && p != "amqp091" {
+		return door.Invalid("the protocol %.32q is not supported: leave it out, and use the properties of AMQP 0-9-1", string(p))
+	}
+	return nil
+}
+
 // publish answers when the message is confirmed.
 func publish(c *call) error {
 	data, err := c.Body()
@@ -119,8 +129,12 @@ func (c *call) routeOf(data []byte) (*client.Route, error) {
 		Payload    *string         `json:"payload"`
 		Encoding   string          `json:"payload_encoding"`
 		Properties json.RawMessage `json:"properties"`
+		Protocol   protocol        `json:"protocol"`
 	}
 	if err := decodeBody(data, &b); err != nil {
+		return nil, err
+	}
+	if err := b.Protocol.check(); err != nil {
 		return nil, err
 	}
 	if b.Key == nil || b.Payload == nil {
@@ -181,10 +195,11 @@ func (n *number) UnmarshalJSON(data []byte) error {
 
 // getBody is the body of a get.
 type getBody struct {
-	Count    number `json:"count"`
-	AckMode  string `json:"ackmode"`
-	Encoding string `json:"encoding"`
-	Truncate number `json:"truncate"`
+	Count    number   `json:"count"`
+	AckMode  string   `json:"ackmode"`
+	Encoding string   `json:"encoding"`
+	Truncate number   `json:"truncate"`
+	Protocol protocol `json:"protocol"`
 }
 
 // getMessages sends the messages before it settles them, and ends the list afterwards. So a failure returns
@@ -194,6 +209,8 @@ func getMessages(c *call) error {
 	switch err := c.readBody(&b); {
 	case err != nil:
 		return err
+	case b.Protocol.check() != nil:
+		return b.Protocol.check()
 	case ackModes[b.AckMode] == nil:
 		return door.Invalid("ackmode is ack_requeue_true, reject_requeue_true, ack_requeue_false or reject_requeue_false")
 	case b.Encoding != "auto" && b.Encoding != "base64":

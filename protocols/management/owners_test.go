@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -127,15 +126,4 @@ func TestAChangeOfUsersStopsNothingThatCannotBeKept(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Contains(t, c.want(400, "DELETE users/app").text, "1 dead-letter target would stop")
-}
-
-func TestBeforeVersion6AChangeOfUsersStopsNoBinding(t *testing.T) {
-	t.Parallel()
-	c := tool{t, amqptest.Start(t, "--machine-version", "5").Node, "guest", "guest"}
-	c.want(201, "PUT vhosts/shop")
-	c.want(201, "PUT queues/shop/q")
-	c.addApp("management", permitsAll).want(201, "POST bindings/shop/e/amq.topic/q/q")
-	for _, request := range []string{"DELETE users/app", "DELETE permissions/shop/app", "PUT permissions/shop/app" + permits("", "", ".*")} {
-		require.Regexp(t, "1 binding would stop.*upgrade all nodes", c.want(400, request).text)
-	}
 }

@@ -102,6 +102,9 @@ func (c *call) warnOfQueues() {
 		c.o.Logger.Warn("a change of a policy has skipped queues that are not empty", "vhost", string(c.vhost), "policy", c.path["name"],
 			"count", len(skipped), "queues", strings.Join(skipped[:min(len(skipped), lossesLogged)], "; "))
 	}
+	if skipped, _ := declaration.SkippedAlternates(ctx, c.conn, c.vhost); len(skipped) > 0 {
+		c.o.Logger.Warn("a change of a policy has skipped standard exchanges", "vhost", string(c.vhost), "policy", c.path["name"], "exchanges", skipped[0])
+	}
 	if unbounded, _ := declaration.Unbounded(ctx, c.conn, c.vhost); len(unbounded) > 0 {
 		c.o.Logger.Warn("a policy defeats a length limit", "vhost", string(c.vhost), "why", unbounded[0])
 	}

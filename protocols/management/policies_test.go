@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
-	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -38,10 +37,9 @@ func (c tool) leaveWhenStored(change func(context.Context)) {
 	require.NotEqual(c, before, policies())
 }
 
+// Each of these changes can delete messages, so the leader does not finish it.
 func TestAnAcceptedChangeOfPoliciesOutlastsItsClient(t *testing.T) {
-	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6") // so that the leader finishes nothing
-	c := tool{t, n.Node, "guest", "guest"}
+	c, n := start(t)
 	c.importQueues("/", 300)
 	for _, x := range []struct{ method, path, body string }{
 		{"PUT", "/api/policies/%2F/p", `{"pattern": "", "definition": {"dead-letter-exchange": "amq.fanout"}}`},
@@ -76,4 +74,20 @@ func TestAnInterruptedCommandSaysThatThePolicyIsChanged(t *testing.T) {
 	}
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, "interrupted")
+}
+
+func TestADeletedVhostLeavesNoAlternateOfAStandardExchange(t *testing.T) {
+	c, _ := start(t)
+	c.want(201, "PUT vhosts/shop")
+	c.want(201, `PUT policies/shop/p {"pattern": ".*", "definition": {"alternate-exchange": "ae"}}`)
+	alternate := func() string {
+		e, err := c.node.Conn.Exchange(t.Context(), "vhost.shop.amq.topic")
+		require.NoError(t, err)
+		return e.Alternate
+	}
+	require.Equal(t, "vhost.shop.ae", alternate())
+	c.want(204, `PUT exchanges/shop/amq.topic {"type": "topic", "durable": true}`)
+	c.want(204, "DELETE vhosts/shop")
+	assert.Empty(t, alternate())
+	c.want(404, "GET vhosts/shop")
 }

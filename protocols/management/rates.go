@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -19,35 +20,19 @@ const (
 	samplesBytes = 320             // of one queue or exchange
 )
 
-// The counters of a queue.
-const (
-	statPublished = iota
-	statDelivered // to consumers and gets
-	statConsumed
-	statTaken
-	statRedelivered
-	statAcked
-	statOriginals // published, without the messages that another queue got first
-	counters
-)
-
 // statNames has RabbitMQ's names of the counters that it shows.
-var statNames = [...]string{statPublished: "publish", statDelivered: "deliver_get", statConsumed: "deliver", statTaken: "get", statRedelivered: "redeliver", statAcked: "ack"}
-
-func countersOf(q *client.QueueInfo) [counters]uint64 {
-	return [...]uint64{statPublished: q.Published, statDelivered: q.Delivered, statConsumed: q.Delivered - q.Taken, statTaken: q.Taken,
-		statRedelivered: q.Redelivered, statAcked: q.Acked, statOriginals: q.Published - q.Copies}
-}
+var statNames = [...]string{health.Published: "publish", health.Delivered: "deliver_get", health.Consumed: "deliver",
+	health.Taken: "get", health.Redelivered: "redeliver", health.Acked: "ack"}
 
 // stats is RabbitMQ's message_stats.
-type stats [counters]struct {
+type stats [health.NumCounters]struct {
 	count     uint64
 	perSecond float64
 }
 
 // add adds to a sum, in which a publish counts once, however many queues it has reached.
 func (s *stats) add(o stats) {
-	o[statPublished] = o[statOriginals]
+	o[health.Published] = o[health.Originals]
 	for i := range s {
 		s[i].count += o[i].count
 		s[i].perSecond += o[i].perSecond
@@ -86,7 +71,7 @@ var nameSeed = maphash.MakeSeed()
 // sample has the counters of a queue or exchange at one time.
 type sample struct {
 	at     time.Time
-	counts [counters]uint64
+	counts health.Counters
 }
 
 // rates has two samples of each queue and exchange that a request has read lately.
@@ -109,7 +94,7 @@ func (r *rates) note(id sampleID, now sample) sample {
 	switch {
 	case !known && !r.memory.TakeSpare(samplesBytes, 1):
 		return now
-	case !known, now.counts[statPublished] < pair[0].counts[statPublished]: // a restore turns counters back
+	case !known, now.counts.WentBack(pair[0].counts):
 		pair = [2]sample{now, now}
 	case now.at.Sub(pair[1].at) >= usualWindow:
 		pair = [2]sample{pair[1], now}
@@ -145,27 +130,28 @@ type meter struct {
 
 // stats returns the counters of a queue with their rates. An unknown rate is 0.
 func (m *meter) stats(q *client.QueueInfo) stats {
-	return m.statsOf(sampleID{api.ShardName(q.Shard), q.Incarnation}, countersOf(q))
+	return m.statsOf(sampleID{api.ShardName(q.Shard), q.Incarnation}, health.CountersOf(q))
 }
 
 // exchangeStats is like stats, for an exchange.
 func (m *meter) exchangeStats(e *client.ExchangeInfo) exchangeStats {
-	return exchangeStats(m.statsOf(sampleID{number: maphash.String(nameSeed, e.Name)}, [counters]uint64{e.PublishedIn, e.PublishedOut}))
+	return exchangeStats(m.statsOf(sampleID{number: maphash.String(nameSeed, e.Name)}, health.ExchangeCounters(e)))
 }
 
-func (m *meter) statsOf(id sampleID, counts [counters]uint64) stats {
+func (m *meter) statsOf(id sampleID, counts health.Counters) stats {
 	now := sample{time.Now(), counts}
 	before := m.note(id, now)
 	if first, ok := m.first[id]; ok {
 		before = first
 	}
-	var s stats
+	var perSecond health.Rates
 	window := now.at.Sub(before.at)
-	for i, n := range now.counts {
-		s[i].count = n
-		if window >= minWindow {
-			s[i].perSecond = float64(n-min(n, before.counts[i])) / window.Seconds()
-		}
+	if window >= minWindow {
+		perSecond, _ = counts.Since(before.counts, window)
+	}
+	var s stats
+	for i, n := range counts {
+		s[i].count, s[i].perSecond = n, perSecond[i]
 	}
 	if window < minWindow && m.first != nil && s != (stats{}) {
 		m.first[id] = before

@@ -3,6 +3,7 @@ package management_test
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/protocols/management"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -21,7 +23,7 @@ type need struct{ right, letter string }
 
 var (
 	fourRights = []string{"publish", "consume", "manage", "look"}
-	letters    = strings.NewReplacer("{vhost}", "V", "{queue}", "Q", "{exchange}", "X", "{source}", "S", "{name}", "N", "{key}", "K")
+	letters    = strings.NewReplacer("{vhost}", "V", "{queue}", "Q", "{exchange}", "X", "{source}", "S", "{name}", "N", "{node}", "N", "{key}", "K")
 )
 
 // statedRights reads the table of the manual. It returns the needs of each route, such as "PUT queues/V/Q".
@@ -83,6 +85,13 @@ func TestEveryRouteWorksWithExactlyTheRightsInTheManual(t *testing.T) {
 		if strings.HasSuffix(route, "/publish") || strings.HasSuffix(route, "/get") {
 			request += ` {"routing_key": "K", "payload": "", "ackmode": "ack_requeue_true"}`
 		}
+		if strings.HasPrefix(route, "DELETE connections") {
+			id := idOfNewConnection(t, node, v)
+			if route == "DELETE connections/N" {
+				id = url.PathEscape(id)
+			}
+			request = "DELETE connections/" + id
+		}
 		port := node.URL[strings.LastIndex(node.URL, ":")+1:]
 		request = strings.NewReplacer("port-listener/N", "port-listener/"+port, "protocol-listener/N", "protocol-listener/http").Replace(request)
 		sendWith := func(rights []need) answer {
@@ -109,6 +118,18 @@ func TestEveryRouteWorksWithExactlyTheRightsInTheManual(t *testing.T) {
 		a := sendWith(stated[route])
 		require.Less(t, a.StatusCode, 300, "%s: %s", route, a.text)
 	}
+}
+
+func idOfNewConnection(t *testing.T, node *doortest.Node, name string) string {
+	node.Connect(client.WithName(name))
+	for i, err := range node.Conn.Connections(t.Context()) {
+		require.NoError(t, err)
+		if i.Name == name {
+			return i.ID
+		}
+	}
+	t.Fatalf("the connection %s is not listed", name)
+	return ""
 }
 
 func allRightsBut(lacking need) (all []need) {

@@ -31,6 +31,8 @@ var routes = []route{
 	{"GET nodes/{name}", small, showNode},
 	{"GET nodes/{name}/memory", small, showNode},
 	{"GET connections", large, listing(addConnections)},
+	{"DELETE connections/{name}", small, closeConnection},
+	{"DELETE connections/{node}/{name}", small, closeConnection},
 	{"GET aliveness-test/{vhost}", small, checking(checkShards)},
 	{"GET health/checks/alarms", small, checking(checkShards)},
 	{"GET health/checks/local-alarms", small, checking(checkLocalAlarms)},

@@ -17,14 +17,9 @@ func TestAShardThatCommitsNothingFailsTheHealthCheck(t *testing.T) {
 }
 
 func TestAHeldQueueIsAnAlarmForItsCause(t *testing.T) {
-	for wantsMemory, all := range map[bool][]api.HeldQueue{
-		false: {{Cause: api.CauseDisk}, {Detail: "It is too large for the disk space that is left."}},
-		true:  {{Cause: api.CauseMemory}, {Detail: "It is too large for the memory that is left."}},
-	} {
-		for _, h := range all {
-			memory, disk := alarmsOf(client.GroupInfo{Held: []api.HeldQueue{h}})
-			require.Equal(t, []bool{wantsMemory, !wantsMemory}, []bool{memory, disk}, h)
-		}
+	for cause, wantsMemory := range map[api.Cause]bool{api.CauseDisk: false, api.CauseMemory: true} {
+		memory, disk := alarmsOf(client.GroupInfo{Held: []api.HeldQueue{{Cause: cause}}})
+		require.Equal(t, []bool{wantsMemory, !wantsMemory}, []bool{memory, disk}, cause)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/protocols/management"
@@ -259,7 +261,20 @@ func TestDeletingAVhostDeletesAllInItAndNothingElse(t *testing.T) {
 			c.want(201, strings.Replace(request, "V", v, 1))
 		}
 	}
+	limits := client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}
+	require.NoError(t, c.node.Conn.CreateQueue(t.Context(), "vhost.unlisted.q", client.QueueSettings{}))
+	for _, v := range []vhost.Name{"shop", "unlisted", vhost.Name(kept)} {
+		require.NoError(t, c.node.Conn.Keep(t.Context(), v.Map("q"), limits))
+	}
+	require.NoError(t, c.node.Conn.DeleteQueue(t.Context(), "vhost.unlisted.q"))
+	c.want(204, "DELETE vhosts/unlisted")
 	c.want(204, "DELETE vhosts/shop")
+	var sources []string
+	for h, err := range c.node.Conn.Histories(t.Context(), "") {
+		require.NoError(t, err)
+		sources = append(sources, h.Source)
+	}
+	assert.Equal(t, []string{vhost.Name(kept).Map("q")}, sources)
 	c.get("vhosts").has(`{"#": 2, "0.name": "/", "1.name": "` + kept + `"}`)
 	for list, length := range map[string]int{"queues": 1, "policies": 1, "bindings": 2, "exchanges": 13} {
 		c.get(list).has(fmt.Sprintf(`{"#": %d, "%d.vhost": %q}`, length, length-1, kept))

@@ -2,6 +2,7 @@ package management
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -43,8 +44,8 @@ func (c *call) anonymousLogin() string {
 	return ""
 }
 
-func (c *call) readAccounts() (accounts, error) {
-	a, err := c.conn.Access(c.Context())
+func (c *call) readAccounts(ctx context.Context) (accounts, error) {
+	a, err := c.conn.Access(ctx)
 	return c.accountsOf(&a.Document, &a.Extras), err
 }
 
@@ -77,7 +78,7 @@ func (all accounts) logins() (names []string) {
 
 // eachAccount visits the user in the path, or else all users.
 func (c *call) eachAccount(visit func(login string, a permission.Account) error) error {
-	all, err := c.readAccounts()
+	all, err := c.readAccounts(c.Context())
 	if err != nil {
 		return err
 	}
@@ -143,19 +144,11 @@ func showPermission(c *call) error {
 	})
 }
 
-// changeAccounts changes the users with the guards of the command line, except that their routes go on working
-// if the cluster can do that. It logs the notes of the change, for which RabbitMQ's answer has no place.
+// changeAccounts changes the users with the guards of the command line, except that their routes go on working.
+// It logs the notes of the change, for which RabbitMQ's answer has no place.
 func (c *call) changeAccounts(change func(accounts) (notes []string, _ error)) error {
-	keepRoutes, err := guard.KeepsRoutes(c.Context(), c.conn)
-	if err != nil {
-		return err
-	}
-	changeExtras, upgrade := c.conn.ChangeExtras, "from machine version 6 on, bindings and exchanges keep working: upgrade all nodes\n"
-	if keepRoutes {
-		changeExtras, upgrade = c.conn.ChangeExtrasKeepingRoutes, ""
-	}
 	var notes []string
-	_, err = changeExtras(c.Context(), func(d *access.Document, x *access.Extras) (err error) {
+	_, err := c.conn.Internal().ChangeExtrasKeepingRoutes(c.Context(), func(d *access.Document, x *access.Extras) (err error) {
 		before, hadAny, hadRemote := d.Encode(), guard.HasAdministrator(d, x.Passwords), guard.HasRemoteAdministrator(*d, x.Passwords)
 		if notes, err = change(c.accountsOf(d, x)); err != nil {
 			return err
@@ -167,9 +160,9 @@ func (c *call) changeAccounts(change func(accounts) (notes []string, _ error)) e
 		if locksOut && c.user() != access.AdminUser {
 			return door.Invalid("this is the last administrator: first give another user the tag administrator, and .* in every vhost")
 		}
-		stops, note, err := guard.Stops(c.Context(), c.conn, before, d, keepRoutes)
+		stops, note, err := guard.Stops(c.Context(), c.conn, before, d, true)
 		if stops != "" {
-			return door.Invalid("%s%sto stop them, use ferry user revoke or ferry user remove with --force, which also stops the user's bindings", stops, upgrade)
+			return door.Invalid("%sto stop them, use ferry user revoke or ferry user remove with --force, which also stops the user's bindings", stops)
 		} else if note != "" {
 			notes = append(notes, note)
 		}
@@ -183,7 +176,9 @@ func (c *call) changeAccounts(change func(accounts) (notes []string, _ error)) e
 
 func putUser(c *call) error {
 	login := c.path["name"]
-	before, err := c.readAccounts() // only an administrator may cause the work of hashing
+	// Only an administrator may cause the work of hashing. On a busy node that takes seconds, so the time of the
+	// request's Context must begin afterwards.
+	before, err := c.readAccounts(c.HTTP.Context())
 	if err != nil {
 		return err
 	}

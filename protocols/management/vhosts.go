@@ -170,7 +170,7 @@ func (c *call) hosts(addQueues func(hostOf) error) ([]*host, error) {
 }
 
 func (c *call) newHost(v access.Vhost) *host {
-	return &host{Name: vhost.Name(v.Name), Description: v.Description, QueueType: cmp.Or(v.DefaultQueueType, policy.Classic),
+	return &host{Name: vhost.Name(v.Name), Description: v.Description, QueueType: cmp.Or(v.DefaultQueueType, c.o.QueueType, policy.Classic),
 		State: object{c.conn.Node(): "running"}, Tags: strings.FieldsFunc(v.Tags, func(r rune) bool { return r == ',' })}
 }
 
@@ -213,6 +213,7 @@ func putVhost(c *call) error {
 		Description string `json:"description"`
 		Tags        tags   `json:"tags"`
 		QueueType   string `json:"default_queue_type"`
+		OldType     string `json:"defaultqueuetype"` // the name in RabbitMQ 3.11, which later releases still read
 		Tracing     flag   `json:"tracing"`
 		Protected   any    `json:"protected_from_deletion"`
 	}
@@ -222,7 +223,7 @@ func putVhost(c *call) error {
 	if body.Tracing {
 		return door.Invalid("a vhost has no tracing: use ferry trace")
 	}
-	if body.QueueType == "undefined" { // how RabbitMQ and Terraform write none
+	if body.QueueType = cmp.Or(body.QueueType, body.OldType); body.QueueType == "undefined" { // how RabbitMQ and Terraform write none
 		body.QueueType = ""
 	}
 	given := access.Vhost{Name: c.path["name"], DefaultQueueType: body.QueueType}
@@ -232,6 +233,9 @@ func putVhost(c *call) error {
 	var created bool
 	_, err := c.conn.ChangeExtras(c.Context(), func(_ *access.Document, x *access.Extras) error {
 		old := x.Vhost(given.Name)
+		if old == nil && body.Protected == true && !vhost.Default.Is(given.Name) { // for an existing one, a script may only repeat it
+			return door.Invalid("protected_from_deletion is not supported: an administrator can delete every vhost, so give that tag only to those who may")
+		}
 		v := *cmp.Or(old, &given)
 		v.Description, v.Tags, v.DefaultQueueType = body.Description, string(body.Tags), cmp.Or(body.QueueType, v.DefaultQueueType)
 		x.SetVhost(v)
@@ -254,12 +258,19 @@ func deleteVhost(c *call) error {
 	if c.vhost == vhost.Default {
 		return door.Invalid("the vhost / also has the queues of all other protocols: ferry queue delete removes one with its messages, permanently")
 	}
-	if _, err := c.host(); err != nil {
+	histories, err := c.historyNames()
+	if err == nil && len(histories) == 0 { // a history outlives its source, and may be all that a vhost has
+		_, err = c.host()
+	}
+	if err != nil {
 		return err
 	}
 	var running errgroup.Group
 	running.SetLimit(maxDeletions)
-	err := cmp.Or(c.eachSummary(func(q *client.QueueInfo) error {
+	for _, name := range histories {
+		running.Go(func() error { return unlessGone(c.conn.DeleteQueue(ctx, name)) })
+	}
+	err = cmp.Or(c.eachSummary(func(q *client.QueueInfo) error {
 		name := q.Name
 		running.Go(func() error { return unlessGone(c.conn.DeleteQueue(ctx, name, client.Force())) })
 		return nil
@@ -283,10 +294,28 @@ func deleteVhost(c *call) error {
 	return c.done(false, nil)
 }
 
-// removeExchange deletes an exchange, or the bindings of a standard one.
+// historyNames returns the names of the histories in the request's virtual host.
+func (c *call) historyNames() (names []string, _ error) {
+	for h, err := range c.conn.Histories(c.Context(), c.prefix()) {
+		if err != nil {
+			return nil, err
+		}
+		if c.covers(h.Name) {
+			names = append(names, h.Name)
+		}
+	}
+	return names, nil
+}
+
+// removeExchange deletes an exchange, or the bindings and the alternate of a standard one.
 func removeExchange(ctx context.Context, conn *client.Conn, e *client.ExchangeInfo) error {
 	if !e.Standard {
 		return conn.DeleteExchange(ctx, e.Name)
+	}
+	if e.Alternate != "" { // its own name removes the alternate
+		if _, err := conn.CreateExchange(ctx, e.Name, client.Exchange{Type: e.Type, Alternate: e.Name}); err != nil {
+			return err
+		}
 	}
 	for b, err := range conn.Bindings(ctx, client.BindingFilter{Source: e.Name}) {
 		if err == nil && b.ToExchange { // the others end with their queues

@@ -162,16 +162,26 @@ func BenchmarkPublish(b *testing.B) {
 		{"ThreeQueuesInEnvelopes", 3, 3, func(int) []string { return nil }, nil},
 		{"OneOf100Filters", 100, 1, filtered, typed(1, "shop", "String", "0")},
 		{"OneOf1000Filters", 1000, 1, filtered, typed(1, "shop", "String", "0")},
+		{"OneOf3000Filters", 3000, 1, filtered, typed(1, "shop", "String", "0")},
+		{"OneOf10000Filters", 10_000, 1, filtered, typed(1, "shop", "String", "0")},
 	} {
 		b.Run(way.name, func(b *testing.B) {
 			node, name := doortest.Start(b), newName()
+			node.Client.Transport.(*http.Transport).MaxIdleConnsPerHost = benchWorkers
 			topic, queues := "arn:aws:sns:eu-west-1:123456789012:"+name, make([]string, way.queues)
 			require.NoError(b, snsRequest(node, "CreateTopic", "Name", name)())
+			var making errgroup.Group
+			making.SetLimit(benchWorkers)
 			for i := range queues {
 				queues[i] = newName()
-				require.NoError(b, node.Conn.CreateQueue(b.Context(), queues[i], client.QueueSettings{Fair: true}))
-				require.NoError(b, snsRequest(node, "Subscribe", subscription(topic, queues[i], way.attributes(i)...)...)())
+				making.Go(func() error {
+					if err := node.Conn.CreateQueue(b.Context(), queues[i], client.QueueSettings{Fair: true}); err != nil {
+						return err
+					}
+					return snsRequest(node, "Subscribe", subscription(topic, queues[i], way.attributes(i)...)...)()
+				})
 			}
+			require.NoError(b, making.Wait())
 			measure(b, node, queues[:way.reached], snsRequest(node, "Publish", append(way.message, "TopicArn", topic, "Message", benchBody)...))
 		})
 	}

@@ -1,5 +1,5 @@
 // Package sqs is the door for programs that speak Amazon SQS and SNS. It translates each action into calls of
-// the Go client, and has no queue logic, rights or state of its own besides two caches.
+// the Go client, and has no rights or state of its own besides two caches and the running move tasks.
 // docs/reference/sqs-api.md is its manual.
 //
 // Package wire has the JSON and the Query form, so an action exists once. Package sigv4 checks
@@ -14,8 +14,10 @@
 //   - send.go, receive.go and settle.go have the actions on messages. A single message is a batch of
 //     one: see batch.go. headers.go maps message attributes to headers and back.
 //   - sns.go has the table of SNS's actions, with its errors and ARNs. topics.go and subscriptions.go have the
-//     actions on exchanges and bindings: see package snstopic. publish.go finds the queues of a message, with
-//     package filter, and notification.go builds its two forms.
+//     actions on exchanges and bindings: see package snstopic. publish.go stores a message, and
+//     notification.go builds its two forms. subscribers.go finds its queues, and topiccache.go keeps their filters.
+//     copies.go makes the stored copies. archive.go has the ArchivePolicy, and replay.go the ReplayPolicy.
+//   - forward.go has ElasticMQ's copyTo and moveTo.
 //   - errors.go chooses SQS's code for an error of the broker.
 //
 // The door accepts what Amazon accepts, unless that would claim a protection that is not there.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/door"
 	"github.com/ferrymq/ferrymq/protocols/door/sigv4"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
@@ -66,19 +67,21 @@ type Options struct {
 	EncryptedDisks bool
 	// Account is in the URLs and ARNs of answers. "" means 123456789012.
 	Account string
+	// Filters is the memory for the parsed subscriptions of SNS topics. It is required.
+	Filters *budget.Pool
 }
 
 // Handler answers the requests of SQS and SNS. It is safe for concurrent use.
 type Handler struct {
 	o      Options
 	cache  queueCache
-	parsed deliveryCache
+	topics *topicCache
 }
 
 // New returns the door of one node.
 func New(o Options) *Handler {
 	o.Account = cmp.Or(o.Account, defaultAccount)
-	return &Handler{o: o}
+	return &Handler{o: o, topics: newTopicCache(o.Filters)}
 }
 
 // Name returns the name of the door in the audit log and in metrics.
@@ -95,7 +98,7 @@ func (*Handler) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 
 // Serve carries out a request and answers it.
 func (h *Handler) Serve(w http.ResponseWriter, r *door.Request) {
-	c := &call{Options: h.o, request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &h.cache, parsed: &h.parsed}
+	c := &call{Options: h.o, request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &h.cache, topics: h.topics}
 	result, err := c.run()
 	switch {
 	case c.answered:
@@ -122,13 +125,14 @@ type call struct {
 	w       http.ResponseWriter
 	form    wire.Form
 	cache   *queueCache
-	parsed  *deliveryCache
+	topics  *topicCache
 
 	action    string
 	pathQueue string // the queue in the path of the request, or ""
 	realm     string // REGION:ACCOUNT, for ARNs
 	conn      *client.Conn
 	answered  bool
+	forwards  int // sends to the targets of copyTo and moveTo
 }
 
 func (c *call) context() context.Context { return c.request.Context() }

@@ -120,11 +120,10 @@ func purgeQueue(c *call, in *queueRef) (any, error) {
 		return nil, err
 	}
 	if isFIFO(name) {
-		if _, err := c.conn.PurgeQueueAndDedupIDs(c.context(), name); !errors.Is(err, client.ErrUnsupported) { // machine version 3 keeps the IDs
-			return nil, err
-		}
+		_, err = c.conn.Internal().PurgeQueueAndDedupIDs(c.context(), name)
+		return nil, err
 	}
-	_, err = c.conn.PurgeQueueAndTaken(c.context(), name)
+	_, err = c.conn.Internal().PurgeQueueAndTaken(c.context(), name)
 	return nil, err
 }
 
@@ -214,10 +213,5 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 		change.SetRules.MinAgeMs = q.Rules.MinAgeMs
 	}
 	defer c.cache.forget(q.Name)
-	err = c.conn.ChangeQueue(c.context(), q.Name, change)
-	if errors.Is(err, client.ErrUnsupported) && change.SetRules.MinAgeMs != 0 { // machine version 3 can save only new messages
-		change.SetRules.MinAgeMs = 0
-		err = c.conn.ChangeQueue(c.context(), q.Name, change)
-	}
-	return nil, err
+	return nil, c.conn.ChangeQueue(c.context(), q.Name, change)
 }

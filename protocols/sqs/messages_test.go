@@ -55,7 +55,7 @@ func bodyArrives(c *caller) {
 
 		id, err := client.ParseMessageID(m.MessageID)
 		require.NoError(c, err)
-		trace, err := c.node.Conn.Trace(c.Context(), id)
+		trace, err := c.node.Conn.TimelineOf(c.Context(), id)
 		require.NoError(c, err)
 		assert.NotEmpty(c, trace.Events)
 	}

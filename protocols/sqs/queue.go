@@ -15,6 +15,8 @@ type queue struct {
 	client.QueueInfo
 	// stored has the attributes that are kept in labels, by their SQS names. Its values are valid.
 	stored map[string]string
+
+	copyTo, moveTo string // see forward.go
 }
 
 // newQueue returns a queue with the settings that make FerryMQ behave like SQS.
@@ -33,7 +35,7 @@ func (c *call) readQueue(name string) (*queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &queue{QueueInfo: info, stored: map[string]string{}}
+	q := &queue{QueueInfo: info, stored: map[string]string{}, copyTo: labels[sqsqueue.CopyToLabel], moveTo: labels[sqsqueue.MoveToLabel]}
 	for _, a := range queueAttributes {
 		if label, ok := labels[sqsqueue.AttributeLabel+a.name]; ok && a.values != nil {
 			if value, err := a.values(label); err == nil {
@@ -47,7 +49,11 @@ func (c *call) readQueue(name string) (*queue, error) {
 	return q, nil
 }
 
-func (q *queue) clone() *queue { return &queue{q.QueueInfo, maps.Clone(q.stored)} }
+func (q *queue) clone() *queue {
+	next := *q
+	next.stored = maps.Clone(q.stored)
+	return &next
+}
 
 // labelsSince returns the labels that differ from those of an earlier state.
 func (q *queue) labelsSince(old *queue) map[string]string {

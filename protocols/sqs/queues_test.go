@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestQueues(t *testing.T) {
@@ -282,17 +283,8 @@ func longerRetention(c *caller) {
 	c.send(q, "newest")
 	assert.Equal(c, []float64{2, 10, 2}, hoursLeft())
 
-	//lint:ignore SA1019 programs use it
-	require.NoError(c, c.node.Conn.UpdateQueue(c.Context(), q, client.QueueSettings{TTL: time.Minute, Fair: true}))
+	require.NoError(c, c.node.Conn.ChangeQueue(c.Context(), q, client.QueueChange{Named: api.AllSettings, Settings: client.QueueSettings{TTL: time.Minute, Fair: true}}))
 	assert.Equal(c, "7200", c.attributes(q)[retention], "the minimum age counts")
-}
-
-func TestRetentionCanBeRaisedBeforeVersion4(t *testing.T) {
-	t.Parallel()
-	c := &caller{T: t, node: doortest.Start(t, "--machine-version", "3")}
-	q := c.queue("MessageRetentionPeriod", "60")
-	c.ok("SetQueueAttributes", on(q, "Attributes", attributes("MessageRetentionPeriod", "3600")))
-	assert.Equal(t, time.Hour, c.settings(q).TTL)
 }
 
 func listsHavePages(c *caller) {

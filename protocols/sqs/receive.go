@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -66,7 +67,7 @@ func receiveMessage(c *call, in *receiveInput) (any, error) {
 		for i := range taken {
 			r := receivedOf(&taken[i], system, in.wants)
 			if body := taken[i].Body; len(body) > sqsqueue.MaxMessageBytes && len(r.Body) > len(body) {
-				c.request.KeepLarge(len(r.Body)) // its copy in base64
+				c.request.KeepLarge(len(r.Body)) // its copy in base64, or with a SequenceNumber
 			}
 			if origin := origins[taken[i].ID]; origin != "" {
 				r.Attributes = append(r.Attributes, pair{originAttribute, arnOf(c.realm, origin)})
@@ -103,9 +104,15 @@ func (in *receiveInput) wants(name string) bool {
 }
 
 func receivedOf(m *client.Taken, system []systemAttribute, wants func(name string) bool) received {
-	r := received{MessageID: m.ID.UUID(), ReceiptHandle: string(m.Handle), Body: m.Body, MessageAttributes: attributesOf(m.Header, wants)}
-	if !wire.IsText(m.Body) {
-		r.Body = base64.StdEncoding.AppendEncode(nil, m.Body)
+	r := received{MessageID: m.ID.UUID(), ReceiptHandle: string(m.Handle), Body: m.Body}
+	switch topic := m.Header.Get(snstopic.EnvelopeHeader); {
+	case topic == "" || !snstopic.IsEnvelope(m.Body): // the attributes of an envelope are only in its body
+		r.MessageAttributes = attributesOf(m.Header, wants)
+	case topic == snstopic.FIFO:
+		r.Body = snstopic.WithSequenceNumber(m.Body, sequenceNumber(m.ID))
+	}
+	if !wire.IsText(r.Body) {
+		r.Body = base64.StdEncoding.AppendEncode(nil, r.Body)
 		others := slices.DeleteFunc(r.MessageAttributes, func(a messageAttribute) bool { return a.Name == encodingAttribute })
 		r.MessageAttributes = append(others, textAttribute(encodingAttribute, "base64"))
 	}

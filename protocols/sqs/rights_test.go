@@ -99,7 +99,7 @@ func as(t *testing.T, node *doortest.Node, u access.User) *caller {
 	conn, err := client.Dial(t.Context(), "ferrys://"+node.Config.Listen, client.WithCredentials(file))
 	require.NoError(t, err)
 	defer conn.Close()
-	keys, err := conn.AWSKeys(t.Context())
+	keys, err := conn.Internal().AWSKeys(t.Context())
 	require.NoError(t, err)
 	return &caller{T: t, node: node, keyID: keys.AccessKeyID, secret: keys.SecretAccessKey.Reveal()}
 }

@@ -103,15 +103,21 @@ func (c *call) send(ref queueRef, list []*outgoing) (results []sent, errs []erro
 	for i := 0; err == nil && i < len(list); i++ {
 		err = list[i].requireIDs(q) // as in SQS, this fails the whole batch
 	}
-	if err != nil {
-		return nil, nil, err
+	results = make([]sent, len(list))
+	if err == nil && q.copyTo != "" {
+		err = c.forward(q, q.copyTo, list, results, errs)
+	}
+	if err == nil && q.moveTo != "" {
+		err = c.forward(q, q.moveTo, list, results, errs)
+	}
+	if err != nil || q.moveTo != "" {
+		return results, errs, err
 	}
 	good, places := accepted(messages, errs)
 	published, err := c.conn.PublishBatch(c.context(), q.Name, good)
 	if err != nil {
 		return nil, nil, err
 	}
-	results = make([]sent, len(list))
 	for j, i := range places {
 		var id client.MessageID
 		if id, errs[i] = storedID(published[j]); errs[i] == nil {

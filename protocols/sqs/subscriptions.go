@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -12,119 +11,71 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/snstopic"
+	"github.com/ferrymq/ferrymq/internal/snstopic/subscription"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
-	"github.com/ferrymq/ferrymq/protocols/sqs/internal/filter"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-const (
-	protocolSQS     = "sqs"
-	scopeAttributes = "MessageAttributes"
-	// endpointArgument has the ARN of the queue as it was written, without the name. Libraries compare it.
-	endpointArgument = "endpoint"
-)
+const protocolSQS = "sqs"
 
+// subscriptionRules returns "" for each value that means the default, so that it is not stored. The broker checks
+// the rest (snstopic.Check).
 var subscriptionRules = attributeRules{
-	snstopic.Raw:          anyCase(booleans),
-	snstopic.FilterPolicy: jsonObjects, // store checks the rest, which depends on the scope
-	snstopic.FilterScope:  words(scopeAttributes, snstopic.ScopeBody),
-	attrRedrive:           jsonObjects,
-	"DeliveryPolicy":      jsonObjects,
+	snstopic.Raw:            withoutDefault(snstopic.Raw, anyCase(booleans)),
+	snstopic.FilterScope:    withoutDefault(snstopic.FilterScope, words(snstopic.ScopeAttributes, snstopic.ScopeBody)),
+	snstopic.FilterPolicy:   policyObjects,
+	snstopic.RedrivePolicy:  policyObjects,
+	snstopic.DeliveryPolicy: policyObjects,
+	attrReplay:              replayPolicies,
 }
 
 // subscriptionDefaults has the values that stand for no value.
-var subscriptionDefaults = map[string]string{snstopic.Raw: "false", snstopic.FilterScope: scopeAttributes}
+var subscriptionDefaults = map[string]string{snstopic.Raw: "false", snstopic.FilterScope: snstopic.ScopeAttributes}
 
-// subscription is the binding that counts for a key. While it changes, it has older revisions too.
-type subscription struct {
-	client.Binding
-	revisions []client.Binding // all of them
+func withoutDefault(name string, values func(string) (string, error)) func(string) (string, error) {
+	return func(text string) (string, error) {
+		value, err := values(text)
+		if value == subscriptionDefaults[name] {
+			return "", err
+		}
+		return value, err
+	}
 }
 
-func (s *subscription) attribute(name string) string {
+func policyObjects(text string) (string, error) {
+	if snstopic.IsEmptyPolicy(text) {
+		return "", nil
+	}
+	return jsonObjects(text)
+}
+
+func attributeOf(s *subscription.Subscription, name string) string {
+	if name == attrReplay {
+		name = snstopic.LastReplay
+	}
 	return cmp.Or(snstopic.Attribute(s.Arguments, name), subscriptionDefaults[name])
 }
 
-// subscriptionsOf lists the subscriptions that the user may see, ordered by key, from a key on.
-func (c *call) subscriptionsOf(topic, key string) iter.Seq2[*subscription, error] {
-	return func(yield func(*subscription, error) bool) {
-		var s *subscription
-		for b, err := range c.conn.Bindings(c.context(), client.BindingFilter{Source: topic, After: &client.Binding{Source: topic, Key: key}}) {
-			switch {
-			case err != nil:
-				yield(nil, err)
-				return
-			case !snstopic.IsSubscription(topic, b.Destination, b.ToExchange, b.Key):
-				continue
-			case s != nil && s.Key != b.Key && !yield(s, nil):
-				return
-			case s == nil || s.Key != b.Key:
-				s = &subscription{Binding: b.Binding}
-			case snstopic.Compare(b.Arguments, s.Arguments) > 0:
-				s.Binding = b.Binding
-			}
-			s.revisions = append(s.revisions, b.Binding)
-		}
-		if s != nil {
-			yield(s, nil)
-		}
-	}
-}
-
-// findSubscription returns nil if the user sees no subscription with the key.
-func (c *call) findSubscription(topic, key string) (*subscription, error) {
-	for s, err := range c.subscriptionsOf(topic, key) {
-		if err != nil || s.Key == key {
-			return s, err
-		}
-		break
-	}
-	return nil, nil
-}
-
-// store binds the next revision with changed attributes, and then unbinds the others. So a concurrent publish
-// always finds the subscription.
-func (c *call) store(s *subscription, changes map[string]string) error {
-	next := s.Binding
-	next.Arguments = snstopic.NextRevision(s.Arguments, s.Arguments)
+// revised returns the revision of a subscription that follows old, with the arguments of b and some changes.
+func revised(b client.Binding, old table.Table, changes map[string]string) *client.Binding {
+	b.Arguments = snstopic.NextRevision(b.Arguments, old)
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		next.Arguments = next.Arguments.Without(name)
+		b.Arguments = b.Arguments.Without(name)
 		if changes[name] != "" {
-			next.Arguments = table.Append(next.Arguments, name, table.Text(changes[name]))
+			b.Arguments = table.Append(b.Arguments, name, table.Text(changes[name]))
 		}
 	}
-	if _, err := parseFilter(next.Arguments); err != nil {
-		return invalid("the FilterPolicy is invalid: %v", err)
-	}
-	c.request.Detach()
-	if err := c.conn.Bind(c.context(), next); err != nil {
-		return err
-	}
-	return c.unbind(s)
-}
-
-func parseFilter(arguments table.Table) (*filter.Policy, error) {
-	return filter.Parse(snstopic.Attribute(arguments, snstopic.FilterPolicy), snstopic.Attribute(arguments, snstopic.FilterScope) == snstopic.ScopeBody)
-}
-
-// unbind removes the revisions of a subscription. The one that counts is last, so no older one ever counts again.
-func (c *call) unbind(s *subscription) error {
-	slices.SortFunc(s.revisions, func(a, b client.Binding) int { return snstopic.Compare(a.Arguments, b.Arguments) })
-	for _, b := range s.revisions {
-		if err := c.conn.Unbind(c.context(), b); err != nil {
-			return err
-		}
-	}
-	return nil
+	return &b
 }
 
 type subscriptionRef struct {
 	SubscriptionARN string `json:"SubscriptionArn"`
 }
 
-func (c *call) refOf(s *subscription) subscriptionRef {
-	return subscriptionRef{c.topicARN(s.Source) + ":" + s.Key}
+func (c *call) refOf(b *client.Binding) subscriptionRef {
+	return subscriptionRef{c.topicARN(b.Source) + ":" + b.Key}
 }
 
 type subscribeInput struct {
@@ -141,33 +92,65 @@ func subscribe(c *call, in *subscribeInput) (any, error) {
 	case err != nil:
 		return nil, err
 	case in.Protocol != protocolSQS:
-		return nil, invalid("the Protocol %.40q is not supported: only SQS queues can subscribe", in.Protocol)
+		return nil, invalid("Amazon SNS does not support this protocol string: %.40q: in FerryMQ, only SQS queues can subscribe", in.Protocol)
 	case !isQueue:
-		return nil, invalid("Endpoint must be the QueueArn of a queue, unlike %.120q", in.Endpoint)
+		return nil, invalid("SQS endpoint ARN: the Endpoint must be the QueueArn of a queue, unlike %.120q", in.Endpoint)
 	}
 	wanted, err := subscriptionRules.check("subscription", in.Attributes)
-	if err == nil {
+	if err = inAttributes(err); err == nil {
 		err = c.checkSubscriber(t, queue)
 	}
+	var replay *replayRequest
+	if err == nil && wanted[attrReplay] != "" {
+		replay, err = c.requestReplay(t.name, queue, wanted[attrReplay])
+	}
 	if err != nil {
 		return nil, err
 	}
-	key := snstopic.Key(t.name, queue)
-	s, err := c.findSubscription(t.name, key)
-	if err != nil {
-		return nil, err
+	b := client.Binding{Source: t.name, Destination: queue, Key: snstopic.Key(t.name, queue)}
+	err = c.storeSubscription(b, strings.TrimSuffix(in.Endpoint, queue), wanted, replay)
+	if errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNoExchange) {
+		err = invalid("the queue %q of the Endpoint does not exist: create it first, or finish the upgrade of all nodes", queue)
 	}
-	if s == nil {
-		s = &subscription{Binding: client.Binding{Source: t.name, Destination: queue, Key: key}}
-		wanted[endpointArgument] = strings.TrimSuffix(in.Endpoint, queue)
-		return new(c.refOf(s)), c.store(s, wanted)
+	if err == nil && replay != nil {
+		err = replay.start(true)
 	}
-	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		if !sameValue(cmp.Or(wanted[name], subscriptionDefaults[name]), s.attribute(name)) {
-			return nil, invalid("the subscription already exists with another %s", name)
+	return new(c.refOf(&b)), err
+}
+
+// storeSubscription adds a subscription, or compares the wanted attributes with those that it has. replay may be nil.
+func (c *call) storeSubscription(b client.Binding, endpoint string, wanted map[string]string, replay *replayRequest) (err error) {
+	fresh := maps.Clone(wanted)
+	fresh[snstopic.Endpoint] = endpoint
+	delete(fresh, attrReplay)
+	again := true
+	edit := func(old *subscription.Subscription) (*client.Binding, error) {
+		again = false
+		if replay != nil && (old == nil || old.Outlived) {
+			if err := replay.mark(old, fresh); err != nil {
+				return nil, err
+			}
 		}
+		switch {
+		case old == nil:
+			return revised(b, nil, fresh), nil
+		case old.Outlived && replay != nil: // with only a new revision, the replay would skip the deleted queue's messages
+			again = true
+			return nil, nil
+		case old.Outlived: // test suites delete their queues, and subscribe the next ones with other attributes
+			return revised(b, old.Arguments, fresh), nil
+		}
+		for _, name := range slices.Sorted(maps.Keys(wanted)) {
+			if !sameValue(cmp.Or(wanted[name], subscriptionDefaults[name]), attributeOf(old, name)) {
+				return nil, invalid("Attributes Reason: Subscription already exists with different attributes: it has another %s", name)
+			}
+		}
+		return &old.Binding, nil // the user becomes its owner, so a stopped one works again
 	}
-	return new(c.refOf(s)), c.conn.Rebind(c.context(), s.Binding) // the user becomes its owner, so a stopped one works again
+	for again && err == nil {
+		err = subscription.Change(c.context(), c.conn, b.Source, b.Key, edit)
+	}
+	return err
 }
 
 // sameValue reports whether two attributes are equal, or are the same JSON.
@@ -177,15 +160,30 @@ func sameValue(a, b string) bool {
 }
 
 func (c *call) checkSubscriber(t topic, queue string) error {
-	if isFIFO(queue) != isFIFO(t.name) {
-		return invalid("a topic and its queue must both be FIFO, or both standard")
+	if err := c.checkFIFO(t, queue); err != nil {
+		return err
 	}
 	info, err := c.conn.Queue(c.context(), queue)
 	switch {
-	case errors.Is(err, client.ErrNotFound):
-		return invalid("the queue %q of the Endpoint does not exist", queue)
+	case errors.Is(err, client.ErrNotFound): // a subscription may precede its queue
+		return nil
 	case err == nil && isFIFO(queue) && info.Settings.Dedup == 0:
 		return invalid("the queue of a FIFO topic needs a deduplication window: %s", addWindow(queue))
+	}
+	return err
+}
+
+// checkFIFO returns an error unless the kind of a queue suits that of its topic.
+func (c *call) checkFIFO(t topic, queue string) error {
+	switch {
+	case isFIFO(queue) == isFIFO(t.name):
+		return nil
+	case isFIFO(queue):
+		return invalid("Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics: subscribe it only to a FIFO topic")
+	}
+	raised, err := c.conn.Internal().HasVersion(c.context(), marksVersion) // until then only the queues deduplicate
+	if err == nil && !raised {
+		return invalid("a standard queue can subscribe to a FIFO topic from machine version %d on: finish the upgrade of all nodes", marksVersion)
 	}
 	return err
 }
@@ -194,42 +192,62 @@ func addWindow(queue string) *remedy.Command {
 	return remedy.Ferry("queue update", queue).Flag("--dedup-window", "5m").Flag("--dedup-capacity", "1000000")
 }
 
-// subscriptionOf returns the subscription of an ARN. If it is missing, sure says that it does not exist. Otherwise it
-// may be that of a queue on which the user has no right.
-func (c *call) subscriptionOf(ref subscriptionRef) (s *subscription, sure bool, _ error) {
+// subscriptionPlace is what the ARN of a subscription names.
+type subscriptionPlace struct {
+	topic, key string
+	bindings   int // of the topic
+}
+
+func (c *call) placeOf(ref subscriptionRef) (subscriptionPlace, error) {
 	parts, err := inSNSARN("SubscriptionArn", ref.SubscriptionARN, 2)
 	if err != nil {
-		return nil, false, err
+		return subscriptionPlace{}, err
 	}
-	t, hidden, err := c.readTopic(parts[0])
-	if err != nil {
-		return nil, isNotFound(err), err
+	_, bindings, err := c.readTopic(parts[0])
+	return subscriptionPlace{parts[0], parts[1], bindings}, err
+}
+
+// checkGone is for a subscription that the user does not see. It returns an error unless that surely does not exist:
+// it may be that of a queue on which the user has no right.
+func (c *call) checkGone(at subscriptionPlace) error {
+	id, err := c.conn.Identity(c.context())
+	if err != nil || id.WithoutUsers || id.Rights.MayAll(access.Any, access.All) {
+		return err
 	}
-	if s, err = c.findSubscription(t.name, parts[1]); s != nil || err != nil {
-		return s, false, err
-	}
-	for _, err := range c.conn.Bindings(c.context(), client.BindingFilter{Source: t.name}) {
+	hidden := at.bindings
+	for _, err := range c.conn.Bindings(c.context(), client.BindingFilter{Source: at.topic}) {
 		if err != nil {
-			return nil, false, err
+			return err
 		}
 		hidden--
 	}
 	if hidden > 0 {
-		return nil, false, wire.NotFound.Errorf("the subscription does not exist, or the user has no right on its queue")
+		return wire.NotFound.Errorf("Subscription does not exist, or the user has no right on its queue")
 	}
-	return nil, true, wire.NotFound.Errorf("the topic %q has no subscription %.80q", t.name, parts[1])
+	return nil
+}
+
+func (c *call) errNoSubscription(at subscriptionPlace) error {
+	return cmp.Or[error](c.checkGone(at), wire.NotFound.Errorf("Subscription does not exist: the topic %q has no subscription %.80q", at.topic, at.key))
 }
 
 func unsubscribe(c *call, in *subscriptionRef) (any, error) {
-	s, gone, err := c.subscriptionOf(*in)
+	at, err := c.placeOf(*in)
 	switch {
-	case gone:
+	case isNotFound(err):
 		return nil, nil
 	case err != nil:
 		return nil, err
 	}
-	c.request.Detach()
-	return nil, c.unbind(s)
+	return nil, subscription.Change(c.context(), c.conn, at.topic, at.key, func(old *subscription.Subscription) (*client.Binding, error) {
+		if old == nil {
+			return nil, c.checkGone(at)
+		}
+		if err := c.cancelReplay(old); !errors.Is(err, client.ErrDenied) { // or else it stops without its subscription
+			return nil, err
+		}
+		return nil, nil
+	})
 }
 
 type listedSubscription struct {
@@ -238,9 +256,9 @@ type listedSubscription struct {
 	Owner, Protocol, Endpoint string
 }
 
-func (c *call) listed(s *subscription) listedSubscription {
-	endpoint := cmp.Or(s.attribute(endpointArgument), arnOf(c.realm, "")) + s.Destination
-	return listedSubscription{c.refOf(s), topicRef{c.topicARN(s.Source)}, c.Account, protocolSQS, endpoint}
+func (c *call) listed(s *subscription.Subscription) listedSubscription {
+	endpoint := cmp.Or(attributeOf(s, snstopic.Endpoint), arnOf(c.realm, "")) + s.Destination
+	return listedSubscription{c.refOf(&s.Binding), topicRef{c.topicARN(s.Source)}, c.Account, protocolSQS, endpoint}
 }
 
 type subscriptionList struct {
@@ -250,7 +268,7 @@ type subscriptionList struct {
 
 // addSubscriptions adds those of a topic from a key on, until the page is full.
 func (c *call) addSubscriptions(list *subscriptionList, topic, key string) error {
-	for s, err := range c.subscriptionsOf(topic, key) {
+	for s, err := range subscription.List(c.context(), c.conn, topic, key) {
 		if err != nil {
 			return err
 		}
@@ -308,7 +326,14 @@ func listSubscriptions(c *call, in *snsPaging) (any, error) {
 }
 
 func getSubscriptionAttributes(c *call, in *subscriptionRef) (any, error) {
-	s, _, err := c.subscriptionOf(*in)
+	at, err := c.placeOf(*in)
+	if err != nil {
+		return nil, err
+	}
+	s, err := subscription.Find(c.context(), c.conn, at.topic, at.key)
+	if err == nil && s == nil {
+		err = c.errNoSubscription(at)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -318,14 +343,18 @@ func getSubscriptionAttributes(c *call, in *subscriptionRef) (any, error) {
 		"PendingConfirmation": "false", "ConfirmationWasAuthenticated": "true",
 	}
 	for name := range subscriptionRules {
-		if value := s.attribute(name); value != "" {
+		if value := attributeOf(s, name); value != "" {
 			all[name] = value
 		}
 	}
 	if all[snstopic.FilterPolicy] == "" {
 		delete(all, snstopic.FilterScope)
 	}
-	return entriesOf(all), nil
+	status, err := c.replayStatus(s)
+	if status != "" {
+		all[attrReplayStatus] = status
+	}
+	return entriesOf(all), err
 }
 
 type setSubscriptionInput struct {
@@ -338,9 +367,17 @@ func setSubscriptionAttributes(c *call, in *setSubscriptionInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, _, err := c.subscriptionOf(in.subscriptionRef)
+	at, err := c.placeOf(in.subscriptionRef)
 	if err != nil {
 		return nil, err
 	}
-	return nil, c.store(s, changes)
+	if in.AttributeName == attrReplay {
+		return nil, c.setReplayPolicy(at, changes[attrReplay])
+	}
+	return nil, subscription.Change(c.context(), c.conn, at.topic, at.key, func(old *subscription.Subscription) (*client.Binding, error) {
+		if old == nil {
+			return nil, c.errNoSubscription(at)
+		}
+		return revised(old.Binding, old.Arguments, changes), nil
+	})
 }

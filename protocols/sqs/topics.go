@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/doorcall"
 	"github.com/ferrymq/ferrymq/internal/snstopic"
+	"github.com/ferrymq/ferrymq/internal/snstopic/subscription"
 	"github.com/ferrymq/ferrymq/internal/sqsqueue"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -23,6 +23,11 @@ const (
 	attrFIFOTopic  = "FifoTopic"
 	attrTopicScope = "FifoThroughputScope"
 	topicByGroup   = "MessageGroup"
+
+	// defaultTopicBytes is the MaximumMessageSize of a topic that has none.
+	defaultTopicBytes = 256 << 10
+	// maxBytesVersion is the first machine version in which every door applies that attribute.
+	maxBytesVersion = 11
 )
 
 var topicRules = withFeedback(attributeRules{
@@ -31,11 +36,12 @@ var topicRules = withFeedback(attributeRules{
 	"DeliveryPolicy":   jsonObjects,
 	"SignatureVersion": words("1", "2"),
 	"TracingConfig":    words("PassThrough", "Active"),
+	attrMaxBytes:       numbers(sqsqueue.MinMessageLimit, sqsqueue.MaxMessageBytes),
 	attrFIFOTopic:      anyCase(booleans),
 	attrByContent:      anyCase(booleans),
 	attrTopicScope:     words("Topic", topicByGroup),
 	"KmsMasterKeyId":   noTopicKeys,
-	"ArchivePolicy":    noArchive,
+	attrArchive:        archivePolicies,
 })
 
 // withFeedback adds the attributes of delivery logs. Terraform switches them off in each new topic.
@@ -66,13 +72,6 @@ func noTopicKeys(string) (string, error) {
 	return "", errors.New("FerryMQ encrypts no files: encrypt the disks of the nodes")
 }
 
-func noArchive(text string) (string, error) {
-	if text != "{}" {
-		return "", errors.New("archives and replay are not supported")
-	}
-	return "", nil
-}
-
 // topic is an exchange with the label snstopic.Label. Its other labels have its attributes and tags.
 type topic struct {
 	name   string
@@ -81,13 +80,22 @@ type topic struct {
 
 func (t topic) attribute(name string) string { return t.labels[sqsqueue.AttributeLabel+name] }
 
+// maxBytes returns the size of the largest message with its attributes, and of a whole batch.
+func (t topic) maxBytes() int {
+	n, err := parseNumber(t.attribute(attrMaxBytes), sqsqueue.MinMessageLimit, sqsqueue.MaxMessageBytes)
+	if err != nil { // it is not set, or a definitions file has set another text
+		return defaultTopicBytes
+	}
+	return n
+}
+
 // check returns an error if the exchange is no topic, or if err says that there is no exchange.
 func (t topic) check(err error) error {
 	switch {
 	case errors.Is(err, client.ErrNotFound):
-		return wire.NotFound.Errorf("the topic %q does not exist", t.name)
+		return wire.NotFound.Errorf("Topic does not exist: %q", t.name)
 	case err == nil && t.labels[snstopic.Label] == "":
-		return wire.NotFound.Errorf("%q is an exchange, but no topic of SNS", t.name)
+		return wire.NotFound.Errorf("Topic does not exist: %q is an exchange, but no topic of SNS", t.name)
 	}
 	return err
 }
@@ -111,8 +119,14 @@ func (c *call) topicOf(parameter, arn string) (topic, error) {
 func isNotFound(err error) bool { return err != nil && snsErrorOf(err).Code == wire.NotFound }
 
 // topicLabels returns the labels for the attributes of a topic. One with an empty value stands for the default.
-func topicLabels(name string, list []entry) (map[string]string, error) {
+func (c *call) topicLabels(name string, list []entry) (map[string]string, error) {
 	attributes, err := topicRules.check("topic", list)
+	if attributes[attrMaxBytes] != "" {
+		err = c.conn.Internal().RequireMachineVersion(c.context(), maxBytesVersion)
+	}
+	if err == nil && attributes[attrArchive] != "" {
+		err = c.checkArchived(name)
+	}
 	labels := map[string]string{}
 	for attribute, value := range attributes {
 		switch {
@@ -129,7 +143,7 @@ func topicLabels(name string, list []entry) (map[string]string, error) {
 	return labels, err
 }
 
-var errFIFOTopic = invalid("a FIFO topic needs both a name that ends with .fifo and the attribute FifoTopic")
+var errFIFOTopic = invalid("Topic Name: a FIFO topic needs both a name that ends with .fifo and the attribute FifoTopic")
 
 type topicRef struct {
 	TopicARN string `json:"TopicArn"`
@@ -174,17 +188,19 @@ type createTopicInput struct {
 func createTopic(c *call, in *createTopicInput) (any, error) {
 	switch {
 	case !isTopicName(in.Name):
-		return nil, invalid("the name of a topic has 1 to %d of A-Z a-z 0-9 _ -, and ends with .fifo for a FIFO topic, unlike %.200q", api.MaxNameBytes, in.Name)
+		return nil, invalid("Topic Name: the name of a topic has 1 to %d of A-Z a-z 0-9 _ -, and ends with .fifo for a FIFO topic, unlike %.200q", api.MaxNameBytes, in.Name)
 	case isFIFO(in.Name) && !slices.ContainsFunc(in.Attributes, func(e entry) bool { return e.Name == attrFIFOTopic }):
 		return nil, errFIFOTopic
 	case in.DataProtectionPolicy != "":
 		return nil, invalid("a DataProtectionPolicy is not supported")
 	}
-	wanted, err := topicLabels(in.Name, in.Attributes)
+	wanted, err := c.topicLabels(in.Name, in.Attributes)
 	tags, tagsErr := in.labelsAfter(nil)
 	if err = cmp.Or(err, tagsErr); err != nil {
 		return nil, err
 	}
+	archivePolicy := wanted[archiveLabel]
+	delete(wanted, archiveLabel)
 	// Libraries call CreateTopic to learn an ARN. That needs neither the right manage nor an entry in the log.
 	e, err := c.conn.Exchange(c.context(), in.Name)
 	if errors.Is(err, client.ErrNotFound) {
@@ -202,17 +218,31 @@ func createTopic(c *call, in *createTopicInput) (any, error) {
 	if e.Labels[snstopic.Label] == "" {
 		return nil, invalid("an exchange that is no topic of SNS has the name %q", in.Name)
 	}
+	if label := sqsqueue.AttributeLabel + attrMaxBytes; e.Labels[label] == "" && wanted[label] == strconv.Itoa(defaultTopicBytes) {
+		delete(wanted, label)
+	}
 	maps.Copy(wanted, tags)
 	for _, label := range slices.Sorted(maps.Keys(wanted)) {
 		if e.Labels[label] != wanted[label] {
-			return nil, invalid("the topic %q already exists with another value of %q", in.Name, strings.TrimPrefix(label, sqsqueue.AttributeLabel))
+			return nil, errOtherTopic(label)
 		}
 	}
-	return &topicRef{c.topicARN(in.Name)}, nil
+	return &topicRef{c.topicARN(in.Name)}, c.ensureArchive(topic{in.Name, e.Labels}, archivePolicy)
+}
+
+// errOtherTopic returns the error of CreateTopic for a topic that exists with another value of a label.
+func errOtherTopic(label string) error {
+	if key, isTag := strings.CutPrefix(label, sqsqueue.TagLabel); isTag {
+		return invalid("Tags Reason: Topic already exists with different tags: it has another value of %q", key)
+	}
+	return invalid("Attributes Reason: Topic already exists with different attributes: it has another %s", strings.TrimPrefix(label, sqsqueue.AttributeLabel))
 }
 
 func deleteTopic(c *call, in *topicRef) (any, error) {
 	t, err := c.topicOf("TopicArn", in.TopicARN)
+	if err == nil {
+		err = c.checkNoArchive(t)
+	}
 	if err == nil {
 		err = c.conn.DeleteExchange(c.context(), t.name)
 	}
@@ -281,7 +311,7 @@ func getTopicAttributes(c *call, in *topicRef) (any, error) {
 		return nil, err
 	}
 	subscriptions := 0
-	for _, err := range c.subscriptionsOf(t.name, "") {
+	for _, err := range subscription.List(c.context(), c.conn, t.name, "") {
 		if err != nil {
 			return nil, err
 		}
@@ -298,6 +328,9 @@ func getTopicAttributes(c *call, in *topicRef) (any, error) {
 		if value := t.attribute(name); value != "" {
 			all[name] = value
 		}
+	}
+	if err := c.addArchive(t, all); err != nil {
+		return nil, err
 	}
 	return entriesOf(all), nil
 }
@@ -318,9 +351,12 @@ func setTopicAttributes(c *call, in *setTopicInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	labels, err := topicLabels(t.name, []entry{{in.AttributeName, in.AttributeValue}})
+	labels, err := c.topicLabels(t.name, []entry{{in.AttributeName, in.AttributeValue}})
 	if err != nil {
 		return nil, err
+	}
+	if in.AttributeName == attrArchive {
+		return nil, c.setArchive(t, labels[archiveLabel])
 	}
 	if label := sqsqueue.AttributeLabel + in.AttributeName; labels[label] == "" {
 		return nil, c.relabel(t, nil, []string{label})
@@ -333,7 +369,7 @@ func (c *call) relabel(t topic, set map[string]string, remove []string) error {
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		labels = append(labels, api.Label{Name: name, Value: set[name]})
 	}
-	return t.check(doorcall.RelabelExchange(c.context(), c.conn, t.name, labels, remove))
+	return t.check(c.conn.Internal().RelabelExchange(c.context(), t.name, labels, remove))
 }
 
 type taggedRef struct {

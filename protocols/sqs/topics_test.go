@@ -54,6 +54,28 @@ func TestTopicsAndSubscriptions(t *testing.T) {
 			require.Equal(c, []tag{{text, text}, {"a", ""}}, c.snsOK("ListTagsForResource", "ResourceArn", topic).Result.Tags)
 			c.snsRefused("ResourceNotFound", "does not exist", "ListTagsForResource", "ResourceArn", strings.Replace(topic, ".fifo", "", 1))
 		},
+		"a large filter and all 50 tags fit": func(c *caller) {
+			var values, tags []string
+			for i := range 150 {
+				values = append(values, fmt.Sprintf("%0200d", i))
+			}
+			topic := c.topic()
+			for i, value := range values[:50] {
+				tags = append(tags, fmt.Sprint("Tags.member.", i+1, ".Key"), value[100:], fmt.Sprint("Tags.member.", i+1, ".Value"), value)
+			}
+			c.snsOK("TagResource", append(tags, "ResourceArn", topic)...)
+			require.Len(c, c.snsOK("ListTagsForResource", "ResourceArn", topic).Result.Tags, 50)
+			c.snsOK("CreateTopic", append(tags, "Name", newName())...)
+
+			queue := c.queue()
+			s := c.subscribe(topic, queue, "FilterPolicy", `{"tenant":["`+strings.Join(values, `","`)+`"]}`)
+			c.snsOK("SetSubscriptionAttributes", "SubscriptionArn", s, "AttributeName", "RawMessageDelivery", "AttributeValue", "true")
+			c.publish(topic, "wanted", typed(1, "tenant", "String", values[149])...)
+			c.publish(topic, "other", typed(1, "tenant", "String", "other")...)
+			require.Equal(c, []string{"wanted"}, bodies(c.receive(queue)))
+			c.snsOK("Unsubscribe", "SubscriptionArn", s)
+			require.Empty(c, c.snsOK("ListSubscriptionsByTopic", "TopicArn", topic).Result.Endpoints)
+		},
 		"a change leaves one binding": func(c *caller) {
 			topic, queue := c.topic(), c.queue()
 			s := c.subscribe(topic, queue)
@@ -83,19 +105,19 @@ func TestTopicsAndSubscriptions(t *testing.T) {
 			for cause, parameters := range map[string][]string{
 				"no topic of SNS": create(exchange), "1 to 196": create(strings.Repeat("x", 197)), "unlike": create("a.b"),
 				"FifoTopic": create("a.fifo"), "only a FIFO topic": create("a", "ContentBasedDeduplication", "true"),
-				"KmsMasterKeyId": create("a", "KmsMasterKeyId", "key"), "archives": create("a", "ArchivePolicy", `{"MessageRetentionPeriod":1}`),
-				"Effect Allow": create("a", "Policy", `{"Statement":{"Effect":"Deny"}}`), `"Other"`: create("a", "Other", "1"),
-				"at most 4096":         create("a", "DeliveryPolicy", `{"a":"`+strings.Repeat("x", 5000)+`"}`),
+				"KmsMasterKeyId": create("a", "KmsMasterKeyId", "key"),
+				"Effect Allow":   create("a", "Policy", `{"Statement":{"Effect":"Deny"}}`), `"Other"`: create("a", "Other", "1"),
+				"at most 32768":        create("a", "DeliveryPolicy", `{"a":"`+strings.Repeat("x", 33000)+`"}`),
 				"delivery logs":        create("a", "SQSFailureFeedbackRoleArn", "arn"),
 				"DataProtectionPolicy": {"Name", "a", "DataProtectionPolicy", "{}"},
 			} {
 				c.snsRefused("InvalidParameter", cause, "CreateTopic", parameters...)
 			}
 			for cause, parameters := range map[string][]string{
-				`"http"`: append(subscription(topic, queue), "Protocol", "http"), "does not exist": subscription(topic, "missing"),
-				"both be FIFO": subscription(topic, c.queue("FifoQueue", "true")), "QueueArn": append(subscription(topic, queue), "Endpoint", c.url(queue)),
-				`"cidr"`: subscription(topic, queue, "FilterPolicy", `{"a":[{"cidr":"10.0.0.0/8"}]}`), `"ReplayPolicy"`: subscription(topic, queue, "ReplayPolicy", "{}"),
-				"TopicArn must be": subscription("orders", queue),
+				`"http"`:               append(subscription(topic, queue), "Protocol", "http"),
+				"only to a FIFO topic": subscription(topic, c.queue("FifoQueue", "true")), "QueueArn": append(subscription(topic, queue), "Endpoint", c.url(queue)),
+				`"regex"`: subscription(topic, queue, "FilterPolicy", `{"a":[{"regex":"x"}]}`), `"SubscriptionRoleArn"`: subscription(topic, queue, "SubscriptionRoleArn", "arn"),
+				"TopicArn Reason: it must be": subscription("orders", queue),
 			} {
 				c.snsRefused("InvalidParameter", cause, "Subscribe", parameters...)
 			}
@@ -163,8 +185,10 @@ func TestTheRightsOfSNS(t *testing.T) {
 	b.snsRefused("NotFound", "no right on its queue", "Unsubscribe", "SubscriptionArn", ofA)
 
 	// A binding with the key of another subscription does not change what that one gets.
-	forged := table.Append(table.Append(nil, "revision", table.Int(99)), "FilterPolicy", table.Text(`{"never":[1]}`))
-	require.NoError(t, node.Conn.Bind(t.Context(), client.Binding{Source: name[0], Destination: second, Key: ofA[len(topic)+1:], Arguments: forged}))
+	forged := client.Binding{Source: name[0], Destination: second, Key: ofA[len(topic)+1:], Arguments: table.Append(nil, "revision", table.Int(99))}
+	require.NoError(t, node.Conn.Bind(t.Context(), forged))
+	forged.Arguments = forged.Arguments.With("FilterPolicy", table.Text(`{"never":[1]}`))
+	require.ErrorIs(t, node.Conn.Bind(t.Context(), forged), client.ErrInvalid)
 	publisher.publish(topic, "both")
 	node.SetUser(access.User{Name: "a"})
 	publisher.publish(topic, "stopped")
@@ -177,11 +201,4 @@ func TestTheRightsOfSNS(t *testing.T) {
 	admin.subscribe(topic, first)
 	publisher.publish(topic, "again")
 	require.Equal(t, []string{"again"}, bodies(admin.receive(first)), "a repeated Subscribe takes the subscription over")
-}
-
-func TestSNSWaitsForTheEndOfAnUpgrade(t *testing.T) {
-	t.Parallel()
-	c := &caller{T: t, node: doortest.Start(t, "--machine-version", "9")}
-	c.snsRefused("ServiceUnavailable", "finish the upgrade", "CreateTopic", "Name", "orders")
-	c.send(c.queue(), "SQS goes on")
 }

@@ -26,7 +26,7 @@ cat "$bundle" >etc/ssl/certs/ca-certificates.crt || { echo "$0: install the pack
 # `docker cp` needs this directory for elasticmq.conf, and BusyBox lacks it.
 mkdir -p opt
 
-# See cmd/ferry/internal/cli/programs.go.
+# See cmd/ferry/internal/image/programs.go.
 for program in docker-entrypoint.sh nc rabbitmq-diagnostics rabbitmq-plugins rabbitmq-server rabbitmqctl; do
 	ln -sf /ferry "usr/local/bin/$program"
 done

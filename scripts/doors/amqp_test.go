@@ -60,6 +60,49 @@ func TestAMQPExamplesWithFerryDev(t *testing.T) {
 		s.awaitMessages(t, "failing.dlq", 1)
 	})
 
+	const proton = examples + "amqp10_proton.py"
+	t.Run("Proton", func(t *testing.T) {
+		require.NoError(t, s.admin.CreateQueue(t.Context(), "parcels", client.QueueSettings{}))
+		first, loseFirst := balance(t, "amqp://"+s.amqp[0])
+		both := amqpEnv(strings.TrimPrefix(first, "amqp://"), s.amqp[1])
+		worker := start(t, both, python, proton, "parcels")
+		require.NoError(t, start(t, both, python, proton, "parcels", "two chairs", "a <table> & ä").wait(t))
+		worker.await(t, "shipped a <table> & ä")
+		s.awaitMessages(t, "parcels", 0)
+		assert.Equal(t, "shipped two chairs\nshipped a <table> & ä\n", worker.output())
+
+		loseFirst()
+		s.publish(t, "parcels", "a lamp")
+		worker.await(t, "shipped a lamp")
+		require.NoError(t, start(t, both, python, proton, "parcels", "a bed").wait(t))
+		worker.await(t, "shipped a bed")
+		s.awaitMessages(t, "parcels", 0)
+
+		for c, err := range s.admin.Consumers(t.Context(), "parcels") {
+			require.NoError(t, err)
+			if c.Connection != "" {
+				require.NoError(t, s.admin.CloseConnection(t.Context(), c.Connection))
+			}
+		}
+		s.publish(t, "parcels", "a sofa")
+		worker.await(t, "shipped a sofa")
+		require.NoError(t, syscall.Kill(worker.Pid(), syscall.SIGINT))
+		require.NoError(t, worker.wait(t))
+		require.Error(t, start(t, env, python, proton, "missing").wait(t))
+	})
+
+	t.Run("Proton gives the dead letter its error", func(t *testing.T) {
+		require.NoError(t, s.admin.CreateQueue(t.Context(), "broken", client.QueueSettings{FailureLimit: 1}))
+		s.publish(t, "broken", "ä", "a lamp")
+		worker := start(t, append(amqpEnv(s.amqp...), "PYTHONIOENCODING=ascii"), python, proton, "broken")
+		worker.await(t, "shipped a lamp")
+		s.awaitMessages(t, "broken.dlq", 1)
+		for m, err := range s.admin.BrowseMessages(t.Context(), "broken.dlq", client.Filter{}) {
+			require.NoError(t, err)
+			assert.Contains(t, m.Death.Error, "x-opt-error: UnicodeEncodeError")
+		}
+	})
+
 	t.Run("Celery", func(t *testing.T) {
 		caller := start(t, env, python, examples+"amqp_celery.py", "two chairs")
 		s.awaitMessages(t, "celery", 1)

@@ -1,5 +1,5 @@
 // Package doors tests the HTTP, SQS, SNS and AMQP doors with real processes and unchanged clients: the programs
-// in examples/workers, boto3, pika, Celery and aws-sdk-go-v2. `make test-clients` installs them and runs it.
+// in examples/workers, boto3, pika, Proton, Celery and aws-sdk-go-v2. `make test-clients` installs them and runs it.
 // `make test-oslo` does the same for oslo.messaging, and `make test-frameworks` for the table in
 // frameworks_test.go. Their tests have the build tag long.
 //

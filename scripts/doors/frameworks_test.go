@@ -23,6 +23,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 var tableFile = flag.String("table", "", "write the table of TestFrameworks to this file")
@@ -144,7 +145,7 @@ func (f framework) prepare(t *testing.T, s *site) (urls []string) {
 func killLeader(t *testing.T, s *site) {
 	first := s.cluster.Nodes()[0]
 	for step := nodestest.Step(t); s.cluster.SettledLeader(t, s.admin) != first; time.Sleep(10 * poll) {
-		err := s.admin.TransferLeader(step, first.Name)
+		err := s.admin.TransferShardLeader(step, api.MainShard, first.Name)
 		require.NoError(t, step.Err(), "the leadership does not move: %v", err)
 	}
 	require.NoError(t, first.Kill())

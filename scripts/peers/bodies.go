@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"log"
 	"math/rand/v2"
@@ -19,14 +20,22 @@ const (
 	smallFile = 8 << 20
 )
 
-// stamp overwrites the first 16 bytes of a body with a sequence number and the time it was due.
+// stampBytes is the size of a stamp: two numbers in hexadecimal, so that a text stays a text.
+const stampBytes = 32
+
+// stamp overwrites the beginning of a body with a sequence number and the time it was due.
 func stamp(body []byte, seq uint64, at int64) {
-	binary.LittleEndian.PutUint64(body, seq)
-	binary.LittleEndian.PutUint64(body[8:], uint64(at))
+	var numbers [stampBytes / 2]byte
+	binary.LittleEndian.PutUint64(numbers[:], seq)
+	binary.LittleEndian.PutUint64(numbers[8:], uint64(at))
+	hex.Encode(body, numbers[:])
 }
 
 func stamped(body []byte) (seq uint64, at int64) {
-	return binary.LittleEndian.Uint64(body), int64(binary.LittleEndian.Uint64(body[8:]))
+	var numbers [stampBytes / 2]byte
+	_, err := hex.Decode(numbers[:], body[:stampBytes])
+	check(err)
+	return binary.LittleEndian.Uint64(numbers[:]), int64(binary.LittleEndian.Uint64(numbers[8:]))
 }
 
 // A pool has bodies of one size, one after the other. All producers share it, so they send different bodies.

@@ -43,7 +43,7 @@ func (b *bench) probe(r *Row, node int, work func() error) error {
 
 // besideBulk is scenario k: bulk publishers fill another queue. The row has their rate.
 func (b *bench) besideBulk(r *Row, size int) error {
-	r.Size, r.Producers, r.Window = size, 8, 64
+	r.Size, r.Producers, r.Window = size, 8, min(64, windowBytes/size)
 	node, err := b.Reset(smallQueue)
 	if err != nil {
 		return err

@@ -104,8 +104,8 @@ func answerCalls(server *amqp.Channel) error {
 }
 
 // broadcast is scenario i: a message goes to n subscribers, and the next follows when all have it.
-// The row counts deliveries.
-func (b *bench) broadcast(r *Row, a *amqpBroker, size, n int) error {
+// It begins at least pause after the last one began. The row counts deliveries.
+func (b *bench) broadcast(r *Row, a *amqpBroker, size, n int, pause time.Duration) error {
 	r.Size, r.Producers, r.Consumers, r.Window = size, 1, n, 1
 	rec, arrived := newRecorder(), make(chan struct{}, n)
 	stop, err := b.subscribers(a, n, func(body []byte) {
@@ -124,6 +124,7 @@ func (b *bench) broadcast(r *Row, a *amqpBroker, size, n int) error {
 	defer conn.Close()
 	pool, body := b.bodies.pool(size), make([]byte, size)
 	return b.repeat(r, rec, func() error {
+		next := time.After(pause)
 		pool.next(body)
 		stamp(body, 0, now())
 		if err := ch.Publish(fanout, "", false, false, amqp.Publishing{Body: body}); err != nil {
@@ -137,6 +138,7 @@ func (b *bench) broadcast(r *Row, a *amqpBroker, size, n int) error {
 				return fmt.Errorf("a broadcast reached %d of %d subscribers", got, n)
 			}
 		}
+		<-next
 		return nil
 	})
 }

@@ -22,7 +22,7 @@ version=${1#v} out=$2 commit=${COMMIT:-}
 shift 2
 [ $# -gt 0 ] || set -- linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 case $version in
-'' | *[!0-9A-Za-z.+-]*) fail "the version \"$version\" may have only letters, digits and .+-, as in VERSION=0.10.0" ;;
+'' | *[!0-9A-Za-z.+-]*) fail "the version \"$version\" may have only letters, digits and .+-, as in VERSION=0.11.0" ;;
 esac
 # Many commits share a version that ends in -dev, so the names of its files have the commit too.
 case $version in

@@ -3,6 +3,9 @@ package config
 // HasAMQP reports whether the node serves AMQP.
 func (c *Config) HasAMQP() bool { return c.AMQP != "" && c.AMQP != HTTPOff }
 
+// OffersAnonymous reports whether a client of AMQP 1.0 may use the mechanism ANONYMOUS, which logs in as guest:guest.
+func (c *Config) OffersAnonymous() bool { return c.AMQPAnonymous && !c.Founding.NoAnonymous }
+
 func (c *Config) validateAMQP(m *mistakes) {
 	if !c.HasAMQP() {
 		return

@@ -45,6 +45,9 @@ type Config struct {
 	BootstrapExpect int      // nodes that form a new cluster; 0: never form one
 	ClusterKeyFile  string   // "": nodes do not authenticate each other
 
+	// AMQPAnonymous permits the mechanism ANONYMOUS of AMQP 1.0. See OffersAnonymous.
+	AMQPAnonymous bool
+
 	// Compress compresses the traffic with the other nodes that have it too.
 	Compress bool
 
@@ -134,8 +137,18 @@ type Founding struct {
 	// With this, definitions without users also count in a cluster that began without them, but cannot stop its start.
 	QueuesAtAnyStart bool
 
+	// QuorumByDefault gives the vhosts without a default queue type the type quorum. A node keeps the value of its
+	// first start.
+	QuorumByDefault bool
+
+	// NoAnonymous is set if RabbitMQ would not take the mechanism ANONYMOUS for guest:guest. It counts at every start.
+	NoAnonymous bool
+
+	Guard   error // a setting that kept out guest, and has no effect; stops a first start that would let guest in
 	Mistake error // stops the first start
 	Unused  error // a setting that may have a password; stops the first start unless there are other users
+
+	GuardRemedy string // the way out of Guard, if that is not a password
 }
 
 // Dev has what only `ferry dev` gives a node. These are not settings.
@@ -183,6 +196,7 @@ func Default() *Config {
 		HTTP:            "127.0.0.1:7702",
 		API:             HTTPOff,
 		AMQP:            HTTPOff,
+		AMQPAnonymous:   true,
 		LogStore:        LogStoreWAL,
 		StoreDeadline:   10 * time.Second,
 		SnapshotBytes:   DefaultSnapshotBytes,

@@ -3,6 +3,7 @@ package config
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/sys/memory"
 )
 
@@ -25,6 +27,11 @@ func load(t *testing.T, args []string, env map[string]string, file string) (*Con
 	flags := Register(set)
 	require.NoError(t, set.Parse(args))
 	return Load(flags, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
+}
+
+func TestFileInWindows1252IsRefusedWithItsLine(t *testing.T) {
+	_, err := load(t, nil, nil, "node: n1\ndata: gr\xfc\xdfe\n")
+	require.ErrorContains(t, err, "ferry.yaml:2: the line is not UTF-8")
 }
 
 func TestPrecedence(t *testing.T) {
@@ -134,6 +141,23 @@ func TestMistakes(t *testing.T) {
 			require.ErrorContains(t, err, c.want)
 		})
 	}
+}
+
+func TestMachineVersionBeforeTheLastReleaseIsRefused(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "data")
+	for v := range int(command.VersionCurrent) + 2 {
+		_, err := load(t, []string{"--data", data, "--machine-version", strconv.Itoa(v)}, nil, "")
+		switch {
+		case v >= 1 && v <= 9:
+			require.ErrorContains(t, err, "--machine-version: must be at least 10")
+			require.ErrorContains(t, err, "upgrade to 0.10.0 first")
+		case v > int(command.VersionCurrent):
+			require.ErrorContains(t, err, "is not between")
+		default:
+			require.NoError(t, err)
+		}
+	}
+	require.NoDirExists(t, data)
 }
 
 func TestEmptyDocumentsDoNotCount(t *testing.T) {

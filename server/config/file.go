@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // fileValue is a value of the file before it is parsed.
@@ -29,7 +31,11 @@ func readFile(path string, table []*option) (map[string]fileValue, []error) {
 	if err != nil {
 		return nil, []error{fmt.Errorf("--config: %w", err)}
 	}
-	root, err := onlyDocument(path, data)
+	text := textfile.Decode(data)
+	if line := textfile.InvalidLine(text); line > 0 {
+		return nil, []error{fmt.Errorf("%s:%d: the line is not UTF-8: save the file as UTF-8", path, line)}
+	}
+	root, err := onlyDocument(path, text)
 	if err != nil {
 		return nil, []error{err}
 	}

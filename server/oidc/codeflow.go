@@ -93,22 +93,15 @@ func (f *CodeFlow) Finish(ctx context.Context, query url.Values, secret access.S
 	case t.all["azp"] != nil && t.all["azp"] != f.issuer.ClientID:
 		return none, errors.New("the ID token was issued to another client (azp)")
 	}
-	var infoErr error
-	if f.issuer.userFor(t.all) == "" {
-		infoErr = f.issuer.addUserInfo(ctx, g)
-	}
-	p, err := f.issuer.admit(t, &f.unnamed)
-	if infoErr != nil { // nothing was added, so still no rule matches
-		return none, fmt.Errorf("%w, and the provider's UserInfo endpoint has failed: %.200v", err, infoErr)
-	}
-	return p, err
+	return f.admitPerson(ctx, g)
 }
 
 // grant is what the issuer gives for a code.
 type grant struct {
 	id          *token
 	accessToken access.Secret
-	userInfo    string // the endpoint that takes accessToken, or ""
+	userInfo    string   // the endpoint that takes accessToken, or ""
+	declined    []string // the scopes that the node has asked for, and that the person or the issuer has removed
 }
 
 // exchange returns the tokens for a code.
@@ -133,7 +126,11 @@ func (f *CodeFlow) exchange(ctx context.Context, code string, secret access.Secr
 		return none, errors.New("the identity provider has sent no ID token: allow the scope openid for this client")
 	}
 	t, err := parse(access.NewSecret(id))
-	return grant{t, access.NewSecret(answer.AccessToken), userInfo}, err
+	g := grant{id: t, accessToken: access.NewSecret(answer.AccessToken), userInfo: userInfo}
+	if granted, _ := answer.Extra("scope").(string); granted != "" { // otherwise all are granted
+		g.declined = slices.DeleteFunc(slices.Clone(c.Scopes), func(s string) bool { return slices.Contains(strings.Fields(granted), s) })
+	}
+	return g, err
 }
 
 // config asks the issuer for its endpoints each time, so that no browser is sent to an issuer that is down.

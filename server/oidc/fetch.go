@@ -1,7 +1,6 @@
 package oidc
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -14,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 const (
@@ -163,7 +162,7 @@ func (f caFile) read() (*x509.CertPool, error) {
 		return nil, fmt.Errorf("--oidc-ca: %w", err)
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(data) {
+	if !roots.AppendCertsFromPEM(textfile.DecodeJoined(data)) {
 		return nil, fmt.Errorf("--oidc-ca: %s has no certificate in PEM format", f)
 	}
 	return roots, nil
@@ -191,7 +190,7 @@ func readFile(path string) ([]byte, error) {
 
 // readText returns a text without its byte-order mark.
 func readText(r io.Reader) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(bom.Decode(bufio.NewReader(r)), documentBytesMax+1))
+	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(r), documentBytesMax+1))
 	if err == nil && len(data) > documentBytesMax {
 		err = fmt.Errorf("more than %d bytes", documentBytesMax)
 	}

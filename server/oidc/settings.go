@@ -73,8 +73,60 @@ func (r Rule) matches(c claims) bool {
 	return slices.Contains(c.values(r.Claim), r.Value)
 }
 
+// doubt returns why a rule that does not match might still be meant for a JWT, or "". A claim that is simply missing
+// is no reason: programs have no groups, and many issuers leave out an empty list.
+func (r Rule) doubt(c claims) string {
+	value := c.find(r.Claim)
+	list, isList := value.([]any)
+	switch {
+	case value == nil && (c.keptElsewhere(r.Claim) || (r.Claim == "groups" && c["hasgroups"] == true)): // the second is Entra ID's
+		return "the issuer has left out its claim, as some do with many groups"
+	case value != nil && c.values(r.Claim) == nil && (!isList || len(list) > 0):
+		return "its claim has no string"
+	case slices.ContainsFunc(list, r.mayMean):
+		return "an entry of its claim is no string"
+	case r.Claim != "email" || !slices.Contains(c.values(r.Claim), r.Value):
+		return ""
+	case c["email_verified"] == nil:
+		return "email_verified is missing"
+	}
+	return "email_verified is not true" // the address may still be this person's
+}
+
+// mayMean reports whether an entry of a list is no string, and may stand for the rule's value.
+func (r Rule) mayMean(entry any) bool {
+	switch v := entry.(type) {
+	case nil, string:
+		return false
+	case bool:
+		return strconv.FormatBool(v) == r.Value
+	case float64:
+		n, err := strconv.ParseFloat(r.Value, 64)
+		return err == nil && n == v
+	}
+	return true
+}
+
+// claimsElsewhere lists the claims that a person has, and that OpenID Connect lets an issuer keep at another address.
+const claimsElsewhere = "_claim_names"
+
 // claims are the content of a JWT.
 type claims map[string]any
+
+// keptElsewhere reports whether claimsElsewhere lists a claim, or an object on its path.
+func (c claims) keptElsewhere(name string) bool {
+	for listed := range c.elsewhere() {
+		if strings.HasPrefix(name+".", listed+".") {
+			return true
+		}
+	}
+	return false
+}
+
+func (c claims) elsewhere() map[string]any {
+	all, _ := c[claimsElsewhere].(map[string]any)
+	return all
+}
 
 // values returns the texts of a claim.
 func (c claims) values(name string) (all []string) {

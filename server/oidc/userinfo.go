@@ -4,13 +4,41 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 
 	"github.com/go-jose/go-jose/v4/json"
+
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// Many providers give groups and addresses only at their UserInfo endpoint. It is asked only if no rule matches
-// the ID token, so a person whom the ID token admits gets the same user with and without it.
+// Many providers give groups and addresses only at their UserInfo endpoint. It is asked only if the ID token
+// does not decide the user, so that its failure stops no other sign-in.
+
+// admitPerson returns the principal of a verified ID token, with the claims of UserInfo if they can change the user.
+func (f *CodeFlow) admitPerson(ctx context.Context, g grant) (none access.Principal, _ error) {
+	i, c := f.issuer, g.id.all
+	lacksClaim := func(r Rule) bool {
+		return c.find(r.Claim) == nil || (r.Claim == "email" && c["email_verified"] == nil && r.doubt(c) != "")
+	}
+	if user, passed := i.userFor(c); user == "" || slices.ContainsFunc(passed, lacksClaim) {
+		switch err := i.addUserInfo(ctx, g); {
+		case err != nil && user != "":
+			return none, unavailable(fmt.Errorf("a rule of --oidc-user needs its UserInfo endpoint, which has failed: %.200v", err))
+		case err != nil: // nothing was added, so still no rule matches
+			_, unmatched := i.admit(g.id, &f.unnamed)
+			return none, fmt.Errorf("%w, and the provider's UserInfo endpoint has failed: %.200v", unmatched, err)
+		}
+	}
+	_, passed := i.userFor(c)
+	for _, r := range passed {
+		if c.find(r.Claim) == nil && slices.Contains(g.declined, r.Claim) {
+			return none, fmt.Errorf("a rule of --oidc-user needs the scope %s, which was not granted: sign in again, and allow it", r.Claim)
+		}
+	}
+	return i.admit(g.id, &f.unnamed)
+}
 
 // addUserInfo adds the missing claims to a verified ID token.
 func (i *issuer) addUserInfo(ctx context.Context, g grant) error {
@@ -29,6 +57,10 @@ func (i *issuer) addUserInfo(ctx context.Context, g grant) error {
 	}
 	if info["sub"] != g.id.Subject {
 		return errors.New("its answer has another subject (sub) than the ID token")
+	}
+	if elsewhere := info.elsewhere(); elsewhere != nil {
+		maps.Copy(elsewhere, g.id.all.elsewhere())
+		g.id.all[claimsElsewhere] = elsewhere
 	}
 	for _, name := range missing {
 		switch {

@@ -146,14 +146,14 @@ func (i *issuer) identity(t *token) (_ access.Identity, named bool) {
 	return id, i.NameClaim == ""
 }
 
-// userFor returns the user of the first rule that matches, or "".
-func (i *issuer) userFor(c claims) string {
-	for _, r := range i.rules {
+// userFor returns the user of the first rule that matches, or "". passed has the earlier rules for other users.
+func (i *issuer) userFor(c claims) (user string, passed []Rule) {
+	for n, r := range i.rules {
 		if r.matches(c) {
-			return r.User
+			return r.User, slices.DeleteFunc(slices.Clone(i.rules[:n]), func(earlier Rule) bool { return earlier.User == r.User })
 		}
 	}
-	return ""
+	return "", nil
 }
 
 // admit returns the principal of a verified JWT. It warns of a missing name only once, because the JWTs of
@@ -167,15 +167,23 @@ func (i *issuer) admit(t *token, unnamed *sync.Once) (access.Principal, error) {
 		})
 	}
 	id.Expires = t.Expiry.Time().Add(Leeway).Unix()
-	p := access.Principal{User: i.userFor(t.all), Identity: id}
-	if p.User != "" {
-		return p, nil
+	refuse := func(reason string) (access.Principal, error) {
+		return access.Principal{Identity: id}, &jwt.UnmatchedError{Reason: reason + " (the audit log has its claims)", Claims: t.all.describe(i.claimNames())}
+	}
+	user, passed := i.userFor(t.all)
+	for _, r := range passed {
+		if why := r.doubt(t.all); why != "" {
+			return refuse(fmt.Sprintf("a rule of --oidc-user cannot be checked for the JWT of %q, so no later rule counts: %s", id.Name, why))
+		}
+	}
+	if user != "" {
+		return access.Principal{User: user, Identity: id}, nil
 	}
 	reason := fmt.Sprintf("no rule of --oidc-user matches the JWT of %q", id.Name)
 	if slices.ContainsFunc(i.rules, func(r Rule) bool { return r.Claim == "email" && t.all["email"] == r.Value }) {
 		reason += ", because email_verified is not true"
 	}
-	return p, &jwt.UnmatchedError{Reason: reason + " (the audit log has its claims)", Claims: t.all.describe(i.claimNames())}
+	return refuse(reason)
 }
 
 // claimNames returns the claims that the rules and the person's name depend on.

@@ -51,6 +51,29 @@ func TestAJWTIsTheUserOfTheFirstMatchUntilItEnds(t *testing.T) {
 	})
 }
 
+func TestARuleThatCannotBeCheckedLetsNoLaterOneWin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id, s := oidctest.New(t, issuerURL), settingsOf(issuerURL)
+		s.Users = []string{"ops:level=9", "viewer:groups=interns", "viewer:email=kim@example.com", "viewer:teams=42", "viewer:realm.roles=a", "ops:sub=" + oidctest.Subject}
+		v := runVerifier(t, t.TempDir(), id, s)
+		for want, all := range map[string][]claims{
+			"accepted": { // a program has no groups
+				nil, {"groups": []any{}}, {"groups": []any{1, "staff"}}, {"level": 7}, {"email": "other"},
+				{"email": "other", "email_verified": false}, {"teams": []any{"a", 7, nil}}, {"_claim_names": claims{"other": "src1", "real": "src1"}},
+			},
+			"left out":                   {{"_claim_names": claims{"groups": "src1"}}, {"hasgroups": true}, {"_claim_names": claims{"realm": "src1"}}},
+			"is no string":               {{"teams": []any{"a", 42}}, {"groups": []any{"a", claims{"name": "interns"}}}},
+			"email_verified is not true": {{"email": "kim@example.com", "email_verified": false}},
+			"has no string":              {{"groups": 7}, {"groups": []any{7}}, {"groups": claims{"interns": true}}},
+			"email_verified is missing":  {{"email": "kim@example.com"}},
+		} {
+			for _, c := range all {
+				require.Contains(t, v.judge(id.Token(c)), want, c)
+			}
+		}
+	})
+}
+
 func TestClaimsAreDescribedAsBoundedText(t *testing.T) {
 	c := claims{"groups": []any{"/ops", strings.Repeat("€", 5000)}, "team": "a\n\x1b", "level": 7.0}
 	text := c.describe([]string{"groups", "team", "level", "role"})

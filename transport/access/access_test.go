@@ -51,28 +51,33 @@ func TestPatternsMatchWholeWords(t *testing.T) {
 }
 
 var badDocuments = map[string]string{
-	"":                        "empty",
-	"\xff\xfe{\x00":           "UTF-16",
-	"{}":                      `no list "users"`,
-	"{\r\"users\": x}":        "line 2",
-	"{\r\n\"users\": x}":      "line 2",
-	"\n\n{\"users\":\n1}":     "line 4",
-	`{"users":[]} {}`:         "after its last brace",
-	`{"users":[],"Users":[]}`: "twice",
+	"":                         "empty",
+	"{\x00}\x00":               "UTF-16",
+	"{}":                       `no list "users"`,
+	"{\r\"users\": x}":         "line 2",
+	"{\r\n\"users\": x}":       "line 2",
+	"\n\n{\"users\":\n1}":      "line 4",
+	`{"users":[]} {}`:          "after top-level value",
+	`{"users":[],"Users":[]}`:  "twice",
+	`{"users":[],"users":[]}`:  "twice",
+	`{"users":[`:               "not JSON",
+	"{\n\"users\":[\"\xfc\"]}": "line 2: it is not JSON: invalid UTF-8",
 
-	`{"users":[{"name":"a","deny":[]}]}`:             `unknown field "deny"`,
-	`{"users":[{"name":"a","look":"q"}]}`:            ".look",
-	`{"users":[{"name":"a.b"}]}`:                     "invalid user name",
-	`{"users":[{"name":"admin"}]}`:                   "built in",
-	`{"users":[{"name":"a"},{"name":"a"}]}`:          "listed twice",
-	`{"users":[{"name":"a","look":["q*"]}]}`:         "whole word",
-	`{"users":[{"name":"a","look":["a..*"]}]}`:       "empty word",
-	`{"users":[{"name":"a","look":["vhost.s**"]}]}`:  "one vhost",
-	`{"users":[{"name":"a","look":["bind:a"]}]}`:     "has the parts",
-	`{"users":[{"name":"a","connections":-1}]}`:      "connections -1",
-	`{"users":[{"name":"a","tokens":[{}]}]}`:         "its id",
-	`{"users":[{"name":"a","tokens":[{},{},{}]}]}`:   "at most 2",
-	`{"users":[{"name":"anonymous","tokens":[{}]}]}`: "cannot have a token",
+	`{"users":[{"name":"a","deny":[]}]}`:                           `unknown field "deny"`,
+	`{"users":[{"name":"a","look":"q"}]}`:                          "type []string in /users/0/look",
+	`{"users":[{"name":"a","publishRate":1}]}`:                     "unknown field",
+	`{"users":[{"name":"a","tokens":[{"expires":"2027-01-31"}]}]}`: "time.Time in /users/0/tokens/0/expires",
+	`{"users":[{"name":"a.b"}]}`:                                   "invalid user name",
+	`{"users":[{"name":"admin"}]}`:                                 "built in",
+	`{"users":[{"name":"a"},{"name":"a"}]}`:                        "listed twice",
+	`{"users":[{"name":"a","look":["q*"]}]}`:                       "whole word",
+	`{"users":[{"name":"a","look":["a..*"]}]}`:                     "empty word",
+	`{"users":[{"name":"a","look":["vhost.s**"]}]}`:                "one vhost",
+	`{"users":[{"name":"a","look":["bind:a"]}]}`:                   "has the parts",
+	`{"users":[{"name":"a","connections":-1}]}`:                    "connections -1",
+	`{"users":[{"name":"a","tokens":[{}]}]}`:                       "its id",
+	`{"users":[{"name":"a","tokens":[{},{},{}]}]}`:                 "at most 2",
+	`{"users":[{"name":"anonymous","tokens":[{}]}]}`:               "cannot have a token",
 }
 
 func TestParseNamesTheMistake(t *testing.T) {
@@ -80,7 +85,7 @@ func TestParseNamesTheMistake(t *testing.T) {
 		_, err := Parse([]byte(text))
 		require.ErrorContains(t, err, want, text)
 	}
-	d, err := Parse([]byte("\xef\xbb\xbf{\r\n\"users\": []\r\n}\r\n"))
+	d, err := Parse([]byte("\xef\xbb\xbf{\r\n\"Users\": []\r\n}\r\n"))
 	require.NoError(t, err)
 	for i := range 20_000 {
 		d.Users = append(d.Users, User{Name: strconv.Itoa(i)})

@@ -2,15 +2,16 @@ package access
 
 import (
 	"bytes"
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
-	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -151,7 +152,7 @@ func (d Document) Encode() []byte {
 	d.Users = append([]User{}, d.Users...)
 	slices.SortStableFunc(d.Users, func(a, b User) int { return strings.Compare(a.Name, b.Name) })
 	var b bytes.Buffer
-	e := json.NewEncoder(&b)
+	e := jsonv1.NewEncoder(&b)
 	e.SetEscapeHTML(false) // patterns have ">"
 	if e.Encode(d) != nil {
 		return nil
@@ -159,30 +160,21 @@ func (d Document) Encode() []byte {
 	return bytes.TrimSpace(b.Bytes())
 }
 
-// Parse decodes and validates a document. It refuses unknown and repeated fields.
+// Parse decodes and validates a document. It refuses unknown and repeated fields. The case of a field's name does not matter.
 func Parse(text []byte) (Document, error) {
-	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf"))
-	switch {
-	case len(text) > MaxTextBytes:
+	if len(text) > MaxTextBytes {
 		return Document{}, fmt.Errorf("the access document has %d bytes, at most %d", len(text), MaxTextBytes)
-	case bytes.IndexByte(text[:min(len(text), 4)], 0) >= 0:
-		return Document{}, errors.New("the access document is UTF-16 or binary: save it as UTF-8")
+	}
+	switch text = textfile.Decode(text); {
+	case bytes.IndexByte(text, 0) >= 0:
+		return Document{}, errors.New("the access document is binary, or UTF-16 without a byte-order mark: save it as UTF-8")
 	case len(bytes.TrimSpace(text)) == 0:
 		return Document{}, errors.New("the access document is empty")
 	}
 	var d Document
-	// The offsets in errors do not always count leading white space.
-	start := len(text) - len(bytes.TrimLeft(text, " \t\r\n"))
-	in := json.NewDecoder(bytes.NewReader(text[start:]))
-	in.DisallowUnknownFields()
-	if err := in.Decode(&d); err != nil {
-		return Document{}, jsonError(text, start, err)
-	}
-	if _, err := in.Token(); err != io.EOF {
-		return Document{}, errors.New("the access document has text after its last brace")
-	}
-	if err := checkRepeats(json.NewDecoder(bytes.NewReader(text))); err != nil {
-		return Document{}, err
+	err := json.Unmarshal(text, &d, json.RejectUnknownMembers(true), json.MatchCaseInsensitiveNames(true), jsonv1.MatchCaseSensitiveDelimiter(true))
+	if err != nil {
+		return Document{}, jsonError(text, err)
 	}
 	if d.Users == nil {
 		return Document{}, errors.New(`the access document has no list "users"`)
@@ -190,45 +182,24 @@ func Parse(text []byte) (Document, error) {
 	return d, d.Validate()
 }
 
-// jsonError adds the line to an error of a decoder that has read text[start:].
-func jsonError(text []byte, start int, err error) error {
-	text = bom.WithLF(text)
-	line := func(offset int64) int { return 1 + bytes.Count(text[:min(start+int(offset), len(text))], []byte("\n")) }
-	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("the access document is not JSON: line %d: %w", line(e.Offset), err)
+// jsonError adds the line to an error of the decoder. It quotes no value, which may be a misplaced token.
+func jsonError(text []byte, err error) error {
+	at := func(offset int64, format string, args ...any) error {
+		return fmt.Errorf("the access document, line %d: %.200s", 1+bytes.Count(text[:offset], []byte("\n")), fmt.Sprintf(format, args...))
 	}
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("the access document, line %d: unexpected %.40s in %q", line(e.Offset), e.Value, e.Field)
+	syntax, _ := errors.AsType[*jsontext.SyntacticError](err)
+	meaning, _ := errors.AsType[*json.SemanticError](err)
+	switch {
+	case syntax != nil && syntax.Err == jsontext.ErrDuplicateName:
+		return at(syntax.ByteOffset, "the field %q is given twice", syntax.JSONPointer.LastToken())
+	case syntax != nil:
+		return at(syntax.ByteOffset, "it is not JSON: %v", syntax.Err)
+	case meaning != nil && meaning.Err == json.ErrUnknownName:
+		return at(meaning.ByteOffset, "unknown field %q", meaning.JSONPointer.LastToken())
+	case meaning != nil:
+		return at(meaning.ByteOffset, "want a value of type %v in %s", meaning.GoType, meaning.JSONPointer)
 	}
-	return fmt.Errorf("the access document: %.200s", strings.TrimPrefix(err.Error(), "json: "))
-}
-
-// checkRepeats reads one value, and returns an error if an object in it has a field twice.
-// Package json would silently use the last one.
-func checkRepeats(in *json.Decoder) error {
-	first, err := in.Token()
-	if _, nested := first.(json.Delim); err != nil || !nested {
-		return err
-	}
-	var fields []string
-	for in.More() {
-		if first == json.Delim('{') {
-			key, err := in.Token()
-			if err != nil {
-				return err
-			}
-			name, _ := key.(string)
-			if slices.ContainsFunc(fields, func(f string) bool { return strings.EqualFold(f, name) }) {
-				return fmt.Errorf("the access document has the field %q twice in one object", name)
-			}
-			fields = append(fields, name)
-		}
-		if err := checkRepeats(in); err != nil {
-			return err
-		}
-	}
-	_, err = in.Token()
-	return err
+	return fmt.Errorf("the access document: %w", err)
 }
 
 // Validate returns the first mistake in the document.

@@ -28,7 +28,8 @@ const (
 	SettingDispatchRate
 	SettingDispatchBurst
 
-	allSettings = SettingDispatchBurst<<1 - 1
+	// AllSettings makes a change replace all settings.
+	AllSettings = SettingDispatchBurst<<1 - 1
 )
 
 // QueueChange changes the settings and options of a queue that it names. The state machine uses its
@@ -102,7 +103,7 @@ func (c *QueueChange) OptionsFor(subscription bool, was DeadLetterRoute) Options
 func (c *QueueChange) NamesSettings() bool { return c.Named != 0 || c.Settings != QueueSettings{} }
 
 // Known reports whether this build knows all fields in the set.
-func (s SettingSet) Known() bool { return s&^allSettings == 0 }
+func (s SettingSet) Known() bool { return s&^AllSettings == 0 }
 
 // changeField sets a field if the new value is not zero, or if the field is named.
 func changeField[T comparable, Set RuleSet | SettingSet](field *T, set T, named Set) {

@@ -95,6 +95,10 @@ const (
 	CauseWaiting Cause = 38 // in_use: the queue has dead letters, or messages that are neither ready nor leased
 
 	CauseIDReused Cause = 39 // refused: a queue has stored an earlier message with this deduplication ID and other content
+
+	CauseSNSTopic Cause = 40 // denied: the exchange is a topic of SNS, which takes messages only through SNS
+
+	CauseHistoryShard Cause = 41 // invalid: the name of a history belongs to another shard than its source
 )
 
 // CodeNames maps each code to its name.
@@ -128,7 +132,7 @@ var CauseNames = map[Cause]string{
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
 	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken", CauseTooLarge: "too_large", CauseWaiting: "waiting",
-	CauseIDReused: "id_reused",
+	CauseIDReused: "id_reused", CauseSNSTopic: "sns_topic", CauseHistoryShard: "history_shard",
 }
 
 // String returns the name of the code, as in the documentation.

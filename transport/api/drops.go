@@ -25,9 +25,10 @@ const (
 	DropStopped
 	DropNoRoute
 	DropCircle
+	DropNoQueue // since machine version 11
 
 	// DropReasons is the number of reasons, and the last one.
-	DropReasons = DropCircle
+	DropReasons = DropNoQueue
 )
 
 // dropReasons describes each reason. Those that no setting or command has asked for have a remedy.
@@ -45,6 +46,7 @@ var dropReasons = [DropReasons + 1]struct{ name, text, remedy string }{
 	DropFull:          {"full", "the queue was full, and drops new messages", ""},
 	DropDuplicate:     {"duplicate", "an earlier message has the same deduplication ID", ""},
 	DropUnroutable:    {"unroutable", "no binding or subscription matches", ""},
+	DropNoQueue:       {"no_queue", "the queue of an SNS subscription does not exist", ""},
 
 	DropDamaged: {"damaged", "a recovery has found no intact copy",
 		"Publish the messages again, or take them from a backup."},

@@ -16,8 +16,8 @@ const (
 	MaxBindings              = 262144    // of a shard
 	MaxBindingKeyBytes       = 255       // of one binding
 	MaxBindingWeight         = 1_000_000 // of a binding of a consistent-hash exchange
-	MaxBindingArgumentBytes  = 4 << 10   // of one binding
-	MaxExchangeLabelBytes    = 4 << 10   // names and values of one exchange
+	MaxBindingArgumentBytes  = 4 << 10   // of one binding, unless it is a subscription of SNS
+	MaxExchangeLabelBytes    = 4 << 10   // names and values of one exchange, unless it is a topic of SNS
 	MaxShardExchangeBytes    = 64 << 20  // arguments of all bindings of a shard, and labels of its exchanges
 	MaxExchangeListPageItems = 128       // exchanges or bindings in a reply
 )
@@ -73,7 +73,10 @@ type Exchange struct {
 
 // Fault returns CodeInvalid or CodeTooLarge with a text if no shard could have the exchange, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
-func (e *Exchange) Fault() (Code, string) {
+func (e *Exchange) Fault() (Code, string) { return e.FaultWithin(MaxExchangeLabelBytes) }
+
+// FaultWithin is like Fault, with another limit for the labels.
+func (e *Exchange) FaultWithin(labelBytes int) (Code, string) {
 	switch n := LabelBytes(e.Labels); {
 	case e.Type > ExchangeConsistentHash:
 		return CodeInvalid, "the exchange type is unknown: use direct, fanout, topic, headers or x-consistent-hash"
@@ -89,8 +92,8 @@ func (e *Exchange) Fault() (Code, string) {
 		return CodeInvalid, fmt.Sprintf("the name of the alternate exchange is longer than %d bytes", MaxNameBytes)
 	case len(e.Labels) > MaxLabels:
 		return CodeTooLarge, fmt.Sprintf("an exchange can have at most %d labels", MaxLabels)
-	case n > MaxExchangeLabelBytes:
-		return CodeTooLarge, fmt.Sprintf("the labels have %d bytes, and an exchange can have at most %d", n, MaxExchangeLabelBytes)
+	case n > labelBytes:
+		return CodeTooLarge, fmt.Sprintf("the labels have %d bytes, and an exchange can have at most %d", n, labelBytes)
 	}
 	return LabelsFault(e.Labels)
 }
@@ -123,14 +126,17 @@ type Binding struct {
 }
 
 // Fault is like Exchange.Fault. It does not look into the arguments.
-func (b *Binding) Fault() (Code, string) {
+func (b *Binding) Fault() (Code, string) { return b.FaultWithin(MaxBindingArgumentBytes) }
+
+// FaultWithin is like Fault, with another limit for the arguments.
+func (b *Binding) FaultWithin(argumentBytes int) (Code, string) {
 	switch {
 	case len(b.Source) > MaxNameBytes || len(b.Destination) > MaxNameBytes:
 		return CodeInvalid, fmt.Sprintf("the name of the source or destination is longer than %d bytes", MaxNameBytes)
 	case len(b.Key) > MaxBindingKeyBytes:
 		return CodeInvalid, fmt.Sprintf("the key of the binding is longer than %d bytes", MaxBindingKeyBytes)
-	case len(b.Arguments) > MaxBindingArgumentBytes:
-		return CodeTooLarge, fmt.Sprintf("the arguments have %d bytes, and a binding can have at most %d", len(b.Arguments), MaxBindingArgumentBytes)
+	case len(b.Arguments) > argumentBytes:
+		return CodeTooLarge, fmt.Sprintf("the arguments have %d bytes, and a binding can have at most %d", len(b.Arguments), argumentBytes)
 	}
 	return CodeOK, ""
 }
@@ -156,6 +162,11 @@ type BindingInfo struct {
 	Binding Binding // the arguments are ordered by name
 	Owner   string  // the user who made it; "": it never stops
 	Stopped bool    `body:"required"` // it passes nothing, because the owner lacks a right
+
+	// Only for a subscription of SNS, from machine version 11 on:
+
+	NoQueue  bool // its queue does not exist
+	Outlived bool // its queue was deleted since it was stored, and may have been created again
 }
 
 // StandardExchanges returns the names of the exchanges that exist without being created, in order.

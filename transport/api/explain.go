@@ -51,6 +51,7 @@ const (
 	ExplainLimit             = "limit"            // the deduplication window is full, or there are as many groups, tenants, consumers or takes as possible
 	ExplainUnackedLimit      = "unacked_limit"    // AMQP consumers hold as much as their node allows, whatever their prefetch
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
+	ExplainHistory           = "history"          // it is a history, which delivers nothing
 	ExplainBindingStopped    = "binding_stopped"  // the owner of a binding on the way to the queue lacks a right
 	ExplainBound             = "bound"            // of an empty queue: a binding through which it gets messages
 	ExplainScheduleStopped   = "schedule_stopped" // the owner of a schedule of the queue lacks a right

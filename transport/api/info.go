@@ -58,7 +58,7 @@ type QueueInfo struct {
 	OwnerDetached      bool        // it is owned by a session that is not connected
 	ConsumersCancelled uint32      // consumers that only settle what they hold; included in Consumers
 
-	Delivered uint64 // deliveries since it was created, repeated ones included; 0 at machine version 1
+	Delivered uint64 // deliveries since it was created, repeated ones included
 	UniqueIDs uint64 // taken by unique jobs now
 	Replaced  uint64 // unique jobs that newer ones have replaced
 
@@ -68,14 +68,21 @@ type QueueInfo struct {
 	RefusedLetters uint64 // dead letters that wait for a full target, and take the room of new messages
 	RefusedBytes   uint64 // of these letters
 
-	ForwardedLetters uint64 // its messages that are dead letters of other queues; 0 below machine version 4
+	ForwardedLetters uint64 // its messages that are dead letters of other queues
 	AMQPName         string // the name for which the hash in Name stands, or ""; a dead-letter queue has that of its queue
 	AMQPDeclaration  string // the label with its declaration, cut to MaxListedLabelBytes
 
 	Redelivered uint64 // of Delivered, the repeated deliveries
-	Taken       uint64 // of Delivered, those to takes; from machine version 5 on
+	Taken       uint64 // of Delivered, those to takes
 	Copies      uint64 // of Published, the messages that another queue got first; likewise
-	Failed      uint64 // attempts that have failed or were rejected; from machine version 6 on
+	Failed      uint64 // attempts that have failed or were rejected
+
+	Dormant bool // it is auto-delete, has lost its last consumer, and stays for its delayed messages
+
+	UncountedBytes uint64 // the headers of ready messages, if the limit of ready bytes counts only bodies
+
+	History *HistoryInfo // set if it is a history; all counts above are then 0, because it is no backlog
+	Replay  *Replay      // the last replay into the queue; nil: none
 }
 
 // QueueSummary has the fields of a QueueInfo by which queues are counted, sorted and given their policies.
@@ -225,11 +232,16 @@ type HeldQueue struct {
 
 	// Added later:
 
-	Cause Cause // CauseDisk or CauseMemory; CauseNone from release 0.7.0, and see PublishersWait
+	Cause Cause // CauseDisk or CauseMemory; see PublishersWait
 	Topic bool  // Name is a topic, whose deduplication IDs have raised the memory alarm
 
 	Slowed string // ExplainPaced if it is paced, ExplainReadyLimit if its length limit waits to trim it, or ""
 	Others uint32 // further queues of its shard that are slowed in the same way, and are not listed
+
+	SNS bool // with Topic: it is a topic of SNS, which is also held for its IDs without an alarm
+
+	Target       string // the exchange or queue for which its dead letters wait, if Detail names one
+	PublicDetail string // Detail for a user without a right on Target
 }
 
 // PublishersWait reports whether the queue is held, and not only slowed.

@@ -47,7 +47,7 @@ const (
 
 	// From machine version 4 on, MaxMessageBytesV4 replaces MaxMessageBytes and MaxOperationBytes for an
 	// operation in which one message has all the bytes, except in a memory shard. A message above
-	// MaxMessageBytes is large.
+	// MaxMessageBytes is large. From machine version 11 on, it also bounds the sum of the messages of a commit.
 	MaxMessageBytesV4 = MaxBodyBytesV4 + LargeHeaderBytes
 	MaxBodyBytesV4    = 16 << 20  // the largest --message-max
 	LargeHeaderBytes  = 128 << 10 // room for headers beside a --message-max above MaxMessageBytes
@@ -55,6 +55,9 @@ const (
 	WindowOperations = 1024  // pending operations of a session in a group
 	WindowItems      = 16384 // messages and settle items in the stored results of a session
 )
+
+// NoCredit stands for a credit of zero messages in a command, where 0 means the default. Since machine version 11.
+const NoCredit uint32 = 1<<32 - 1
 
 // Defaults and limits of settings.
 const (

@@ -1,7 +1,9 @@
 package api
 
 import (
-	"fmt"
+	"encoding/binary"
+	"strconv"
+	"uuid"
 
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -29,12 +31,20 @@ type MessageID struct {
 }
 
 // Text returns "group-index-position".
-func (id MessageID) Text() string { return fmt.Sprintf("%d-%d-%d", id.Group, id.Index, id.Position) }
+func (id MessageID) Text() string {
+	b := make([]byte, 0, 48) // without fmt, because a replay calls this for each message
+	b = append(strconv.AppendUint(b, uint64(id.Group), 10), '-')
+	b = append(strconv.AppendUint(b, id.Index, 10), '-')
+	return string(strconv.AppendUint(b, uint64(id.Position), 10))
+}
 
 // UUID returns the ID as SQS shows it.
 func (id MessageID) UUID() string {
-	return fmt.Sprintf("%08x-%04x-%04x-%04x-%04x%08x", id.Group,
-		uint16(id.Index>>48), uint16(id.Index>>32), uint16(id.Index>>16), uint16(id.Index), id.Position)
+	var u uuid.UUID
+	binary.BigEndian.PutUint32(u[:], id.Group)
+	binary.BigEndian.PutUint64(u[4:], id.Index)
+	binary.BigEndian.PutUint32(u[12:], id.Position)
+	return u.String()
 }
 
 // Action is the action of a SettleItem.
@@ -68,6 +78,12 @@ const (
 	// ReasonLeft is like ReasonAbandoned for a further consumer of the channel, and is a failure in no queue.
 	// Below machine version 9 it is ReasonShutdown.
 	ReasonLeft Reason = 6
+	// ReasonReleased says that an AMQP 1.0 worker has returned the message without blaming it. Some libraries do so
+	// after an exception, and others while they close. Since machine version 11.
+	ReasonReleased Reason = 7
+
+	// LastReason is the highest reason.
+	LastReason = ReasonReleased
 )
 
 // SettleItem settles one delivery.

@@ -47,27 +47,7 @@ func (c *OptionsChange) IsZero() bool {
 	return c.Set.IsZero() && len(c.RemoveLabels) == 0 && !c.RemoveTarget && c.RemoveRules == 0
 }
 
-// NamesMinAge reports whether the change sets or removes the minimum age, which needs machine version 4.
-func (c *OptionsChange) NamesMinAge() bool {
-	return c.Set.Rules.MinAgeMs != 0 || c.RemoveRules&RuleMinAge != 0
-}
-
-// NamesWaitForRetry reports whether the change sets or removes WaitForRetry, which needs machine version 6.
-func (c *OptionsChange) NamesWaitForRetry() bool {
-	return c.Set.Rules.WaitForRetry || c.RemoveRules&RuleWaitForRetry != 0
-}
-
-// NamesKeepRejected reports whether the change sets or removes KeepRejected, which needs machine version 7.
-func (c *OptionsChange) NamesKeepRejected() bool {
-	return c.Set.Rules.KeepRejected || c.RemoveRules&RuleKeepRejected != 0
-}
-
-// NamesTenantMaxLeased reports whether the change sets or removes TenantMaxLeased, which needs machine version 7.
-func (c *OptionsChange) NamesTenantMaxLeased() bool {
-	return c.Set.Rules.TenantMaxLeased != 0 || c.RemoveRules&RuleTenantMaxLeased != 0
-}
-
-// NamesDispatchQuota reports whether the change sets or removes DispatchQuota, which needs machine version 8.
+// NamesDispatchQuota reports whether the change sets or removes DispatchQuota.
 func (c *OptionsChange) NamesDispatchQuota() bool {
 	return c.Set.Rules.DispatchQuota != Rate{} || c.RemoveRules&RuleDispatchQuota != 0
 }
@@ -86,6 +66,9 @@ func (c *OptionsChange) Fault() (Code, string) {
 	}
 	if len(c.Set.DeadLetterTarget) > MaxNameBytes {
 		return CodeInvalid, fmt.Sprintf("the name of the dead-letter target is longer than %d bytes", MaxNameBytes)
+	}
+	if unknown := c.RemoveRules &^ allRules; unknown != 0 {
+		return CodeInvalid, fmt.Sprintf("the change removes unknown options (bits %#x)", uint32(unknown))
 	}
 	if fault := c.Set.Rules.Fault(); fault != "" {
 		return CodeInvalid, fault

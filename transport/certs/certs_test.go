@@ -60,7 +60,8 @@ func TestReloadNamesTheMistakeAndKeepsTheOldCertificate(t *testing.T) {
 	for i := range good { // as an editor on Windows saves them
 		good[i] = append([]byte("\uFEFF"), bytes.ReplaceAll(good[i], []byte("\n"), []byte("\r\n"))...)
 	}
-	good[2] = bytes.ReplaceAll(good[2], []byte("\n"), nil) // CR alone
+	good[2] = bytes.ReplaceAll(good[2], []byte("\n"), nil)                                            // CR alone
+	good[1] = append([]byte("\xfe\xff\x00"), bytes.Join(bytes.Split(good[1][3:], nil), []byte{0})...) // UTF-16
 	write(good)
 	h, err := NewHolder(files, "n1")
 	require.NoError(t, err)
@@ -68,7 +69,6 @@ func TestReloadNamesTheMistakeAndKeepsTheOldCertificate(t *testing.T) {
 		"node.key: the key does not fit":   {good[0], ca.KeyPEM(), good[2]},
 		"node.key: the key has a password": {good[0], encode("ENCRYPTED PRIVATE KEY", nil), good[2]},
 		"node.pem: no certificate":         {nil, good[1], good[2]},
-		"node.pem: the text is UTF-16":     {[]byte("\xff\xfe-\x00"), good[1], good[2]},
 		"ca.pem: a certificate is damaged": {good[0], good[1], good[2][:len(good[2])-50]},
 		"unknown authority":                {good[0], good[1], foreign},
 		"belongs to node n2":               withCA(ca.IssueNode("n2", nil, 0)),

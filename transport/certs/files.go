@@ -11,7 +11,7 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // The files in the directory of `ferry server --secure`.
@@ -61,20 +61,9 @@ func ReadFile(path string) ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// pemText removes byte order marks, also those of files that were joined, and ends all lines with LF.
-func pemText(data []byte) ([]byte, error) {
-	if bytes.HasPrefix(data, []byte{0xFF, 0xFE}) || bytes.HasPrefix(data, []byte{0xFE, 0xFF}) {
-		return nil, errors.New("the text is UTF-16: save it as UTF-8")
-	}
-	return bytes.ReplaceAll(bom.WithLF(data), []byte("\uFEFF"), nil), nil
-}
-
 // Parse returns the certificates in PEM text, at least one.
 func Parse(certPEM []byte) ([]*x509.Certificate, error) {
-	text, err := pemText(certPEM)
-	if err != nil {
-		return nil, err
-	}
+	text := textfile.DecodeJoined(certPEM)
 	var list []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != certBlock {
@@ -99,13 +88,7 @@ func Parse(certPEM []byte) ([]*x509.Certificate, error) {
 
 // parsePair returns a certificate with its key.
 func parsePair(certPEM, keyPEM []byte) (tls.Certificate, error) {
-	certPEM, err := pemText(certPEM)
-	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("certificate: %w", err)
-	}
-	if keyPEM, err = pemText(keyPEM); err != nil {
-		return tls.Certificate{}, fmt.Errorf("key: %w", err)
-	}
+	certPEM, keyPEM = textfile.DecodeJoined(certPEM), textfile.DecodeJoined(keyPEM)
 	if bytes.Contains(keyPEM, []byte("BEGIN ENCRYPTED")) || bytes.Contains(keyPEM, []byte("4,ENCRYPTED")) {
 		return tls.Certificate{}, errors.New("the key has a password: remove it with openssl pkey")
 	}

@@ -24,7 +24,7 @@ func measure(m *Message) (s sizes) {
 		s.attributes += 1 + uvarintSize(n) + n
 	})
 	for i := range m.Headers {
-		s.headers += textSize(m.Headers[i].Key) + textSize(m.Headers[i].Value)
+		s.headers += HeaderSize(m.Headers[i].Key, m.Headers[i].Value)
 	}
 	if m.Envelope != nil {
 		s.headers += m.Envelope.Size()
@@ -32,6 +32,9 @@ func measure(m *Message) (s sizes) {
 	s.body = len(m.Body)
 	return s
 }
+
+// HeaderSize returns the bytes of a header that count against HeaderBytesMax.
+func HeaderSize(key, value string) int { return textSize(key) + textSize(value) }
 
 // Size returns the size of the message's record.
 func Size(m *Message) int { return measure(m).total() }

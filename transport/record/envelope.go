@@ -171,6 +171,15 @@ func UserID(b []byte) []byte {
 	return table.UserIDOf(peekEnvelope(b).properties)
 }
 
+// FullPriority returns the priority of the record b, whose attribute has this value. The attribute ends at
+// PriorityMax, and a higher priority is only in the envelope. It verifies nothing.
+func FullPriority(b []byte, attribute uint8) uint8 {
+	if attribute < PriorityMax || !HasEnvelope(b) {
+		return attribute
+	}
+	return max(attribute, table.PriorityOf(peekEnvelope(b).properties))
+}
+
 // Identifiers returns three properties in the envelope of the record b. A record without an envelope has
 // only a correlation ID. It verifies nothing.
 func Identifiers(b []byte) (correlationID, messageID []byte, timestamp uint64) {
@@ -208,6 +217,24 @@ func routedBy(b []byte, h head) (exchange, key []byte) {
 
 // ReplyQueue returns TagReplyQueue of the record b, or nil.
 func ReplyQueue(b []byte) []byte { return peekAttribute(b, TagReplyQueue, EnvelopeNameMax) }
+
+// ReplayOf returns TagReplayOf of the record b, or nil.
+func ReplayOf(b []byte) []byte { return peekAttribute(b, TagReplayOf, EnvelopeNameMax) }
+
+// DeliveryTime returns the Unix milliseconds in the header x-opt-delivery-time of the record b, at most latest, or 0.
+// As in RabbitMQ 4.4, it is the earliest time at which the message is delivered.
+func DeliveryTime(b []byte, latest int64) int64 {
+	headers, _ := EnvelopeHeaders(b)
+	v, _ := headers.Get("x-opt-delivery-time")
+	if t, ok := v.Time(); ok {
+		return min(max(t.Unix(), 0), latest/1000) * 1000
+	}
+	if millis, ok := v.Float(); ok && millis > 0 { // such as time.time()*1000 in Python
+		return int64(min(millis, float64(latest)))
+	}
+	millis, _ := v.Int()
+	return min(max(millis, 0), latest)
+}
 
 // peekAttribute returns an attribute of the record b that has at most so many bytes, or nil.
 func peekAttribute(b []byte, tag Tag, most int) []byte {

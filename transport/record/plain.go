@@ -15,6 +15,17 @@ import (
 // whereas TagReplyQueue is the native name of a queue and needs a right on it.
 const ReplyToHeader = "reply-to"
 
+// GroupHeader and TenantHeader give an AMQP message its group and its tenant. They have our own names, because programs
+// use JMSXGroupID and x-group-id for other purposes, and a group would serialise their work.
+const (
+	GroupHeader  = "ferry-group"
+	TenantHeader = "ferry-tenant"
+)
+
+// PiecesHeader is the header of an envelope that keeps what a message of AMQP 1.0 has lost in its conversion. Only
+// consumers of that protocol get its content, and no client is shown the header.
+const PiecesHeader = "ferry-amqp10"
+
 // Plain returns the record b in version 1: b itself if it has no envelope or is corrupt, and else
 // a new record of [Message.Plain].
 func Plain(b []byte, messageMax int) []byte {
@@ -25,7 +36,7 @@ func Plain(b []byte, messageMax int) []byte {
 	if err != nil {
 		return b
 	}
-	m := v.shared().Plain(messageMax)
+	m := v.Shared().Plain(messageMax)
 	plain, err := Append(make([]byte, 0, Size(&m)), &m)
 	if err != nil {
 		return b
@@ -57,7 +68,7 @@ func (m Message) Plain(messageMax int) Message {
 	if p.ReplyTo != "" {
 		add(ReplyToHeader, table.Text(p.ReplyTo))
 	}
-	for name, v := range p.Headers.All() {
+	for name, v := range p.Headers.Without(PiecesHeader).All() {
 		if len(m.Headers) == HeadersMax {
 			break
 		}

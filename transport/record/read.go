@@ -11,6 +11,7 @@ import (
 type Info struct {
 	Size    int // of the whole record
 	Logical int // size of headers and body, for limits
+	Headers int // the part of Logical that is not the body
 	Present Set
 
 	Priority        uint8
@@ -39,11 +40,11 @@ func (i *Info) Peek(b []byte) error {
 	if err != nil {
 		return err
 	}
-	i.Size, i.Logical = len(b), len(b)-HeadSize-h.attributes
+	i.Size, i.Logical, i.Headers = len(b), len(b)-HeadSize-h.attributes, h.headers
 	return i.takeAll(h.eachAttribute(b))
 }
 
-// PeekAttributes reads attributes that AppendAttributes has copied. Size and Logical stay 0.
+// PeekAttributes reads attributes that AppendAttributes has copied. The sizes stay 0.
 func (i *Info) PeekAttributes(b []byte) error { return i.takeAll(attributes{b: b, end: len(b)}) }
 
 func (i *Info) takeAll(a attributes) error {
@@ -259,12 +260,31 @@ type View struct {
 }
 
 // Parse checks the record b and returns a View of it.
-func Parse(b []byte) (View, error) {
-	if err := Check(b); err != nil {
+func Parse(b []byte) (View, error) { return ParseFrom(b, false) }
+
+// ParseFrom is like Parse, but skips the checksum if this process has computed or verified it, and the record has
+// not left its memory since.
+func ParseFrom(b []byte, inProcess bool) (View, error) {
+	h, err := scanHead(b)
+	if err != nil {
 		return View{}, err
 	}
-	h, err := scanHead(b)
-	return View{b: b, h: h}, err
+	if !inProcess {
+		if want, sum := binary.BigEndian.Uint32(b[offCRC:]), checksum(b); want != sum {
+			return View{}, fail(ErrChecksum, "head", offCRC, fmt.Sprintf("says %08x, is %08x", want, sum))
+		}
+	}
+	switch err = checkAttributes(b, h); {
+	case err != nil:
+	case h.envelope:
+		err = checkEnvelope(b, h)
+	default:
+		err = checkHeaders(b, h)
+	}
+	if err != nil {
+		return View{}, err
+	}
+	return View{b: b, h: h}, nil
 }
 
 // Bytes returns the record.
@@ -327,7 +347,7 @@ func (v View) CorrelationID() string { return v.Text(TagCorrelationID) }
 
 // Message returns a copy of the message.
 func (v View) Message() Message {
-	m := v.shared()
+	m := v.Shared()
 	m.Body = append([]byte(nil), m.Body...)
 	if m.Envelope != nil {
 		m.Envelope.Properties = append([]byte(nil), m.Envelope.Properties...)
@@ -335,8 +355,8 @@ func (v View) Message() Message {
 	return m
 }
 
-// shared returns the message. Its body and properties alias the record.
-func (v View) shared() Message {
+// Shared returns the message. Its body and properties alias the record.
+func (v View) Shared() Message {
 	m := Message{Body: v.Body(), Envelope: v.Envelope()}
 	for key, value := range v.Headers() {
 		m.Headers = append(m.Headers, Header{Key: string(key), Value: string(value)})

@@ -65,14 +65,28 @@ func (ids *SenderIDs) addProperties(properties []byte) {
 	}
 }
 
-func (ids *SenderIDs) addHeader(name []byte, v table.Value) {
+// IsIDHeader reports whether a header with this name has one of the SenderIDs.
+func IsIDHeader(name string) bool { return idOfHeader([]byte(name)) < senderIDKinds }
+
+// idOfHeader returns the kind of ID that a header has, or senderIDKinds.
+func idOfHeader(name []byte) int {
 	is := func(want string) bool { return len(name) == len(want) && bytes.EqualFold(name, []byte(want)) }
 	switch {
 	case is("correlation-id"):
-		ids[idCorrelationHeader] = idText(v)
+		return idCorrelationHeader
 	case is(DedupHeaderAMQP), is(DedupHeaderSQS):
-		ids[idDedupHeader] = idText(v)
-	case is("traceparent"): // version-trace-span-flags
+		return idDedupHeader
+	case is("traceparent"):
+		return idTrace
+	}
+	return senderIDKinds
+}
+
+func (ids *SenderIDs) addHeader(name []byte, v table.Value) {
+	switch kind := idOfHeader(name); kind {
+	case idCorrelationHeader, idDedupHeader:
+		ids[kind] = idText(v)
+	case idTrace: // version-trace-span-flags
 		const from, to = 3, 35
 		if text := idText(v); len(text) > to && text[from-1] == '-' && text[to] == '-' {
 			ids[idTrace] = text[from:to]

@@ -14,7 +14,7 @@ import (
 
 // A routed message, big endian:
 //
-//	flags u8 | exchange | keys | except, only of a dead letter | record
+//	flags u8 | exchange | keys | except, only of a dead letter | checksum u64, only with its flag | record
 //
 // A text is its length as u8 and its bytes. A list is the number of its texts as u16, and the texts.
 
@@ -22,8 +22,29 @@ const (
 	flagDelayIfDelayed = 1 << iota
 	flagDeadLetter
 
-	knownFlags = flagDelayIfDelayed | flagDeadLetter
+	markShift = 2
+	markFlags = 3 << markShift
+
+	flagChecksum  = 1 << 4 // only with a mark
+	checksumBytes = 8
+
+	knownFlags = flagDelayIfDelayed | flagDeadLetter | markFlags | flagChecksum
 )
+
+// Mark says which part of a notification of SNS a message is. Marks need machine version 11.
+type Mark uint8
+
+const (
+	Unmarked Mark = iota // no part of a notification
+	First                // its first copy
+	Further              // another copy, which follows the first in the same operation
+	Filtered             // it stands for a notification that has passed no filter
+)
+
+func (m Mark) String() string { return [...]string{"", "first", "further", "filtered"}[m] }
+
+// Begins reports whether a message with this mark begins a notification.
+func (m Mark) Begins() bool { return m == First || m == Filtered }
 
 // ErrAddress is wrapped by the errors of this package.
 var ErrAddress = errors.New("invalid address")
@@ -36,6 +57,9 @@ type Address struct {
 
 	DelayIfDelayed bool // the record's delay holds only in queues behind a delayed exchange
 	DeadLetter     bool // it may enter an internal exchange, and is unroutable if its exchange is missing
+	Mark           Mark
+	// Checksum needs a Mark. Unless it is 0, the topic refuses the message if its transport.KeyList has another by now.
+	Checksum uint64
 
 	// RetryOf is sent in the record, as record.TagRetryOf, because older nodes refuse a longer address.
 	RetryOf string
@@ -58,6 +82,10 @@ func (a *Address) Check() error {
 		return fmt.Errorf("%w: no key", ErrAddress)
 	case len(a.Except) > 0 && !a.DeadLetter:
 		return fmt.Errorf("%w: only a dead letter can leave out queues", ErrAddress)
+	case a.Mark != Unmarked && a.DeadLetter:
+		return fmt.Errorf("%w: a dead letter cannot have a mark", ErrAddress)
+	case a.Mark == Unmarked && a.Checksum != 0:
+		return fmt.Errorf("%w: a checksum needs a mark", ErrAddress)
 	}
 	return errors.Join(checkList("key", a.Keys), checkList("queue to leave out", a.Except))
 }
@@ -83,6 +111,9 @@ func (a *Address) Size() int {
 	if a.DeadLetter {
 		size += listSize(a.Except)
 	}
+	if a.Checksum != 0 {
+		size += checksumBytes
+	}
 	return size
 }
 
@@ -99,16 +130,22 @@ func (a *Address) AppendTo(b []byte) []byte {
 	if a == nil {
 		return b
 	}
-	var flags byte
+	flags := byte(a.Mark) << markShift
 	if a.DelayIfDelayed {
 		flags |= flagDelayIfDelayed
 	}
 	if a.DeadLetter {
 		flags |= flagDeadLetter
 	}
+	if a.Checksum != 0 {
+		flags |= flagChecksum
+	}
 	b = appendList(appendText(append(b, flags), a.Exchange), a.Keys)
 	if a.DeadLetter {
 		b = appendList(b, a.Except)
+	}
+	if a.Checksum != 0 {
+		b = binary.BigEndian.AppendUint64(b, a.Checksum)
 	}
 	return b
 }
@@ -129,12 +166,15 @@ func Split(message []byte) (address, record []byte, err error) {
 		return nil, nil, errTruncated
 	}
 	flags := message[0]
-	if flags&^knownFlags != 0 {
-		return nil, nil, fmt.Errorf("%w: unknown flags %#x", ErrAddress, flags)
+	if flags&^knownFlags != 0 || (flags&markFlags != 0 && flags&flagDeadLetter != 0) || flags&(markFlags|flagChecksum) == flagChecksum {
+		return nil, nil, unknownFlags(flags)
 	}
 	end, err := skipList(message, 2+int(message[1]), 1)
 	if err == nil && flags&flagDeadLetter != 0 {
 		end, err = skipList(message, end, 0)
+	}
+	if err == nil && flags&flagChecksum != 0 {
+		end, err = skipChecksum(message, end)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -142,7 +182,17 @@ func Split(message []byte) (address, record []byte, err error) {
 	return message[:end:end], message[end:], nil
 }
 
+// SplitUnmarked is Split as it was before there were marks.
+func SplitUnmarked(message []byte) (address, record []byte, err error) {
+	if len(message) >= 2 && message[0]&markFlags != 0 {
+		return nil, nil, unknownFlags(message[0])
+	}
+	return Split(message)
+}
+
 var errTruncated = fmt.Errorf("%w: truncated", ErrAddress)
+
+func unknownFlags(flags byte) error { return fmt.Errorf("%w: unknown flags %#x", ErrAddress, flags) }
 
 // skipList returns the end of the list that begins at an offset.
 func skipList(b []byte, at, least int) (end int, err error) {
@@ -162,17 +212,31 @@ func skipList(b []byte, at, least int) (end int, err error) {
 	return end, nil
 }
 
+func skipChecksum(b []byte, at int) (end int, err error) {
+	switch end = at + checksumBytes; {
+	case end > len(b):
+		return 0, errTruncated
+	case binary.BigEndian.Uint64(b[at:]) == 0:
+		return 0, fmt.Errorf("%w: a checksum of 0", ErrAddress)
+	}
+	return end, nil
+}
+
 // Read decodes an address that Split has returned. It reuses the memory of the lists, and all texts
 // are parts of encoded.
 func (a *Address) Read(encoded string) {
 	flags := encoded[0]
 	a.DelayIfDelayed, a.DeadLetter = flags&flagDelayIfDelayed != 0, flags&flagDeadLetter != 0
+	a.Mark = Mark(flags & markFlags >> markShift)
 	var rest string
 	a.Exchange, rest = cutText(encoded[1:])
 	a.Keys, rest = cutList(a.Keys[:0], rest)
-	a.Except = a.Except[:0]
+	a.Except, a.Checksum = a.Except[:0], 0
 	if a.DeadLetter {
 		a.Except, _ = cutList(a.Except, rest)
+	}
+	if flags&flagChecksum != 0 {
+		a.Checksum = binary.BigEndian.Uint64([]byte(rest))
 	}
 }
 

@@ -80,8 +80,8 @@ func (v Value) appendJSON(b []byte, depth int) []byte {
 	return append(b, "null"...)
 }
 
-// appendQuoted appends a JSON string. Unlike encoding/json it leaves <, > and
-// & as they are.
+// appendQuoted appends a JSON string. Stored labels and bindings have this text, and are compared with it. So it must
+// not change, and jsontext.AppendQuote does not fit: that writes \t, \r, \b and \f.
 func appendQuoted(b []byte, s string) []byte {
 	b = append(b, '"')
 	for _, r := range s {

@@ -102,6 +102,14 @@ func UserIDOf(properties []byte) []byte {
 	return r.text(HasUserID)
 }
 
+// PriorityOf is like [UserIDOf], for the property priority.
+func PriorityOf(properties []byte) uint8 {
+	r := readFlags(properties)
+	r.skipToHeaders()
+	r.number(HasDeliveryMode, 1)
+	return uint8(r.number(HasPriority, 1))
+}
+
 // IdentifiersOf is like [UserIDOf], for the properties correlation-id, message-id and timestamp.
 func IdentifiersOf(properties []byte) (correlationID, messageID []byte, timestamp uint64) {
 	r := readFlags(properties)

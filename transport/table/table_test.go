@@ -135,6 +135,11 @@ func TestReadingAllocatesNothing(t *testing.T) {
 	}))
 }
 
+func TestJSONOfStoredLabelsKeepsItsEscapes(t *testing.T) {
+	got := Table(Append(nil, "a", Text("\t\r\b\f\n<\u2028"))).String()
+	require.Equal(t, `{"a":"\u0009\u000d\u0008\u000c\n<`+"\u2028"+`"}`, got)
+}
+
 func TestJSONKeepsOrderAndWholeNumbers(t *testing.T) {
 	const text = `{"z":9007199254740993,"a":[1.5,"é\"",null,{"t":true}],"z":{}}`
 	var x struct{ T Table }

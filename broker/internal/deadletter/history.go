@@ -126,18 +126,6 @@ func (d *death) fields(headers table.Table) (t table.Table) {
 	return t
 }
 
-// circle returns the queues in which the message has died since it was last rejected. It stands in for the trail in
-// machine version 3, whose records have none.
-func (h history) circle() (queues []string) {
-	for _, e := range h {
-		if e.reason == reasonRejected {
-			break
-		}
-		queues = append(queues, e.queue)
-	}
-	return queues
-}
-
 // write returns the headers with the history h, whose newest death is d.
 func (h history) write(headers table.Table, d *death) table.Table {
 	if _, diedBefore := headers.Get(historyHeader); !diedBefore { // the headers x-first-death-* are written only once

@@ -34,7 +34,6 @@ type rewriter struct {
 	route   api.DeadLetterRoute // the dead-letter exchange, and the key that replaces the letter's own if HasKey is set
 	queue   string              // the native name
 	queueID uint64
-	trails  bool // the machine version keeps the trail and the home of a message
 
 	// The names that AMQP programs know:
 	queueName, exchangeName string
@@ -67,11 +66,11 @@ func (w *rewriter) read(letter *fsm.BrowsedMessage) (routedCopy, error) {
 
 // rewrite returns the copy of a letter. died says why and when the letter died. It fails only for a corrupt record.
 func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err error) {
-	v, err := record.Parse(stored)
+	v, err := record.ParseFrom(stored, true) // Load has verified a record from a file
 	if err != nil {
 		return c, err
 	}
-	m := v.Message()
+	m := v.Shared()
 	m.TTLMillis, m.DelayMillis, m.DeliverAtMillis, m.DeadlineMillis, m.DedupID = 0, 0, 0, 0, ""
 	// A letter that was moved back to this queue gets the exchange and key of its home again.
 	m.Envelope.Restore(stored, w.queue)
@@ -95,16 +94,11 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 	// AMQP's form of the time to live goes too. The history keeps its value (d.expiration).
 	p.Expiration, p.Flags = "", p.Flags&^table.HasExpiration
 	// The copy must avoid the queues in which it has died since a client last published or rejected it. The trail
-	// has their IDs, so the address names none. Machine version 3 has no trails, and takes their names from the
-	// history (circle). Both candidates get the trail and the home.
-	if w.trails {
-		c.to, c.trail = w.address(keys, nil), decodeTrail([]byte(v.Text(record.TagTrail))).with(w.queueID, d.reason)
-		m.Trail = c.trail.encode()
-		m.Home = record.Home{Queue: w.queue, Exchange: d.exchange, Key: d.key}.Encode()
-		letter.Trail, letter.Home = m.Trail, m.Home
-	} else {
-		c.to = w.address(keys, h.circle())
-	}
+	// has their IDs. Both candidates get the trail and the home.
+	c.to, c.trail = w.address(keys), decodeTrail([]byte(v.Text(record.TagTrail))).with(w.queueID, d.reason)
+	m.Trail = c.trail.encode()
+	m.Home = record.Home{Queue: w.queue, Exchange: d.exchange, Key: d.key}.Encode()
+	letter.Trail, letter.Home = m.Trail, m.Home
 
 	messageMax := record.SmallMax // a letter never becomes large, because its consumer may be unable to read it then
 	if record.IsLarge(stored) {
@@ -131,13 +125,12 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 func (c *routedCopy) recordFor(source uint64, queues []uint64) []byte {
 	home := record.HomeOf(c.record)
 	home.Copied, home.Looped = len(queues) > 1, slices.Contains(queues, source)
-	// Nothing is to be marked if the machine version keeps no home, or if neither flag is set.
-	if home.Queue == "" || (!home.Copied && !home.Looped) {
+	if !home.Copied && !home.Looped {
 		return c.record
 	}
-	v, _ := record.Parse(c.record) // rewrite has made it, so neither step fails
-	m := v.Message()
-	m.Trail, m.Home = c.trail.encode(), home.Encode() // Message leaves both out
+	v, _ := record.ParseFrom(c.record, true) // rewrite has made it, so neither step fails
+	m := v.Shared()
+	m.Trail, m.Home = c.trail.encode(), home.Encode() // Shared leaves both out
 	marked, _ := record.Append(nil, &m)
 	return marked
 }
@@ -163,9 +156,8 @@ func (w *rewriter) enclose(m record.Message) (record.Message, bool) {
 	return record.Message{Envelope: &e}, false
 }
 
-// address returns where a letter with these keys goes. circle has the original names of the queues that the letter
-// must not enter.
-func (w *rewriter) address(keys, circle []string) routed.Address {
+// address returns where a letter with these keys goes.
+func (w *rewriter) address(keys []string) routed.Address {
 	host := vhost.Of(w.queue)
 	to := routed.Address{Exchange: w.route.Exchange, DeadLetter: true}
 	for _, key := range keys {
@@ -176,9 +168,6 @@ func (w *rewriter) address(keys, circle []string) routed.Address {
 		if len(key) <= api.MaxRouteKeyBytes && len(to.Keys) < api.MaxRouteKeys { // the first key always fits
 			to.Keys = append(to.Keys, key)
 		}
-	}
-	for _, queue := range circle[:min(len(circle), api.MaxRouteKeys)] {
-		to.Except = append(to.Except, w.native(host, queue))
 	}
 	return to
 }

@@ -18,7 +18,7 @@ import (
 
 func newRewriter() *rewriter {
 	return &rewriter{
-		route: api.DeadLetterRoute{Set: true, Exchange: "vhost.v.dlx"}, queue: "vhost.v.q",
+		route: api.DeadLetterRoute{Set: true, Exchange: "vhost.v.dlx"}, queue: "vhost.v.q", queueID: 7,
 		queueName: "q", exchangeName: "dlx",
 	}
 }
@@ -40,6 +40,9 @@ func rewritten(t testing.TB, w *rewriter, m record.Message, reason string) (rout
 	require.NoError(t, c.to.Check())
 	v, err := record.Parse(c.record)
 	require.NoError(t, err)
+	if reasons[reason] != reasonRejected {
+		require.Equal(t, trail{w.queueID}, decodeTrail([]byte(v.Text(record.TagTrail))), "the copy must not return to its queue")
+	}
 	return c.to, v.Message()
 }
 
@@ -54,7 +57,7 @@ func TestFirstDeathKeepsTheKeysAndRemovesTheTimes(t *testing.T) {
 	m := published(t, `{"CC":["cc",5],"z":1}`)
 	m.TTLMillis, m.DelayMillis, m.DedupID, m.Priority, m.GroupKey = 10, 20, "id", new(uint8(3)), "g"
 	to, got := rewritten(t, newRewriter(), m, api.DeathExpired)
-	require.Equal(t, routed.Address{Exchange: "vhost.v.dlx", Keys: m.Envelope.Keys, Except: []string{"vhost.v.q"}, DeadLetter: true}, to)
+	require.Equal(t, routed.Address{Exchange: "vhost.v.dlx", Keys: m.Envelope.Keys, DeadLetter: true}, to)
 	require.Equal(t, record.Message{
 		Body: m.Body, Priority: m.Priority, GroupKey: "g",
 		Envelope: &record.Envelope{Exchange: "dlx", Keys: m.Envelope.Keys, Properties: got.Envelope.Properties},
@@ -79,13 +82,12 @@ func TestKeyOfTheRouteReplacesAllKeysAndTheHeaderCC(t *testing.T) {
 }
 
 func TestLaterDeathsAreCountedByQueueAndReason(t *testing.T) {
-	to, got := rewritten(t, newRewriter(), published(t, `{"x-first-death-queue":"first","x-last-death-queue":"o","x-death":[
+	_, got := rewritten(t, newRewriter(), published(t, `{"x-first-death-queue":"first","x-last-death-queue":"o","x-death":[
 		{"queue":"o","reason":"expired"},{"queue":"o","reason":"expired"},7,{"queue":"q","reason":"rejected","count":1},
 		{"queue":"q","reason":"maxlen","count":3,"old":1},{"queue":"p","reason":"expired","count":2},{"queue":"p","reason":"expired","count":5}]}`), api.DeathOverflow)
 	require.JSONEq(t, `[{"queue":"q","reason":"maxlen","count":4,"old":1},{"queue":"o","reason":"expired","count":2},
 		{"queue":"q","reason":"rejected","count":1},{"queue":"p","reason":"expired","count":2}]`, headerOf(got, "x-death"))
 	require.Equal(t, []string{"first", "q"}, []string{headerOf(got, "x-first-death-queue"), headerOf(got, "x-last-death-queue")})
-	require.Equal(t, []string{"vhost.v.q", "vhost.v.o"}, to.Except, "p is behind a rejection")
 }
 
 func TestEachReasonHasANameAndReplacesAnInvalidHistory(t *testing.T) {
@@ -114,10 +116,9 @@ func TestLetterGetsOnlyWhatFits(t *testing.T) {
 	for _, size := range []int{record.SmallMax, record.MessageMax} {
 		m, w := published(t, `{}`), newRewriter()
 		m.Body = append(m.Body, make([]byte, size-record.LogicalSize(&m))...)
-		to, got := rewritten(t, w, m, api.DeathExpired)
+		_, got := rewritten(t, w, m, api.DeathExpired)
 		require.Equal(t, "dlx", got.Envelope.Exchange)
 		require.Empty(t, headerOf(got, "x-death"))
-		require.Equal(t, []string{w.queue}, to.Except)
 
 		w.exchangeName = strings.Repeat("x", 100)
 		_, got = rewritten(t, w, m, api.DeathExpired)

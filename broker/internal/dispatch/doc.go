@@ -23,8 +23,11 @@
 // whose commands are next, runner.go proposes them, collect.go waits for the entry, and
 // output.go sorts its results. Between nodes, forward.go has the way to the leader and
 // relay.go the way back. route.go and failure.go handle a change of leader and a lost entry.
-// records.go limits the memory of deliveries that wait. groupcommit.go lets many clients share an entry.
+// records.go limits the memory of deliveries that wait, and share.go lets those of a broadcast share their record.
+// groupcommit.go lets many clients share an entry.
 // window.go decides how many bytes are in flight. hold.go and alarm.go refuse messages when room is short.
+// backlog.go, fanout.go and workers.go tell them what a command adds, and whether a worker sends it.
+// session.go attaches sessions, own.go has the broker's own commands, and tick.go moves the clocks.
 // pace.go slows the queues whose failures, leases or trims fill the memory.
 //
 // Goroutines:

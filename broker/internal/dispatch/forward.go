@@ -81,15 +81,17 @@ const forwardedTimes = 4
 type prepared struct {
 	refusal *transport.Result
 	command []byte // nil: it is unchanged
+	fanOut  fanOut
 }
 
 // prepareAll returns the refused and the completed commands by their position. The caller must not hold
 // d.mu, because an entry may block the state.
 func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) {
 	c := wire.NewCursor(s.Commands)
-	_, tight := d.rooms()
+	var copies int64
 	for i := range int(s.Count) {
-		if p := d.prepare(c.Bytes(), tight); p.refusal != nil || p.command != nil {
+		if p := d.prepare(c.Bytes(), copies); p.refusal != nil || p.command != nil || p.fanOut.memory > 0 {
+			copies += p.fanOut.memory
 			if all == nil {
 				all = map[int]prepared{}
 			}
@@ -99,31 +101,30 @@ func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) 
 	return all
 }
 
-// prepare checks or completes one forwarded command. Only a few kinds need that, and those that store
-// messages while the room is tight. No other is decoded.
-func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
+// prepare checks or completes one forwarded command. Only those that store messages and a few other kinds
+// need that, and no other is decoded. earlier is as for fanOutOf.
+func (d *Dispatcher) prepare(content []byte, earlier int64) (p prepared) {
 	if len(content) == 0 {
 		return p
 	}
 	kind := command.Kind(content[0])
-	mayBeHeld := tight && storesMessages(kind)
-	always := []command.Kind{command.KindAmend, command.KindRequest, command.KindUnread, command.KindQueueCreate, command.KindSubscribe}
-	if !mayBeHeld && !slices.Contains(always, kind) {
+	others := []command.Kind{command.KindAmend, command.KindUnread, command.KindQueueCreate, command.KindSubscribe, command.KindKeep}
+	if !storesMessages(kind) && !slices.Contains(others, kind) {
 		return p
 	}
 	decoded, err := command.Decode(content)
 	if err != nil { // the state machine refuses it
 		return p
 	}
-	if mayBeHeld {
-		p.refusal = d.holdRefusal(decoded)
+	if storesMessages(kind) {
+		p.fanOut, p.refusal = d.checkRoom(decoded, earlier)
 	}
 	switch x := decoded.(type) {
-	case *command.Amend: // a move to a queue with unique jobs needs the deduplication IDs, which the leader reads
+	case *command.Amend: // a move may need deduplication IDs and priorities, which the leader reads
 		if p.refusal = d.moveRefusal(x); p.refusal == nil && d.o.PrepareAmend != nil {
 			p.refusal = d.o.PrepareAmend(x)
 		}
-		if len(x.DedupIDs) > 0 {
+		if len(x.DedupIDs)+len(x.Priorities) > 0 {
 			p.command = command.Append(nil, x)
 		}
 	case *command.QueueCreate:
@@ -131,6 +132,9 @@ func (d *Dispatcher) prepare(content []byte, tight bool) (p prepared) {
 		p.command = command.Append(nil, x)
 	case *command.Subscribe:
 		x.Room = d.queueRoom(x.Room)
+		p.command = command.Append(nil, x)
+	case *command.Keep:
+		x.Room = d.o.KeepRoom()
 		p.command = command.Append(nil, x)
 	case *command.Unread: // without a Client, it claims that the leader could not read a message
 		if x.Client == "" {
@@ -171,7 +175,6 @@ func (p *peer) takeSubmit(payload []byte) error {
 	growing, outcomes := d.submitGrowsBacklog(&s), d.prepareAll(&s)
 	number := s.First
 	var malformed error
-	key := flowKey{peer: p}
 	c := wire.NewCursor(s.Commands)
 	d.mu.Lock()
 	// Generations that were refused before the group had a dispatcher stay refused.
@@ -202,17 +205,19 @@ func (p *peer) takeSubmit(payload []byte) error {
 			g.peerResult(&o, r)
 			continue
 		}
-		switch outcome := outcomes[i]; {
+		outcome := outcomes[i]
+		switch r, refused := d.copiesRefusal(outcome.fanOut); {
 		case outcome.refusal != nil:
 			g.peerResult(&o, *outcome.refusal)
+			continue
+		case refused:
+			g.peerResult(&o, r)
 			continue
 		case outcome.command != nil:
 			command = outcome.command
 		}
-		if s.Sessions { // each session gets its own line in the queue; otherwise all share one, which keeps their order
-			key.session = o.session
-		}
-		d.queue.add(key, o, func(b []byte) []byte { return append(b, command...) })
+		o.copies = int32(outcome.fanOut.memory)
+		d.queue.add(flowKey{peer: p, session: o.session}, o, func(b []byte) []byte { return append(b, command...) })
 	}
 	d.mu.Unlock()
 	d.signal()
@@ -220,16 +225,15 @@ func (p *peer) takeSubmit(payload []byte) error {
 	return malformed
 }
 
-// noteSubmit records how far the sender's replica has applied the log, and whether the sender needs the
-// results of all its sessions in one order.
+// noteSubmit records how far the sender's replica has applied the log, and whether it takes repeats.
 func (p *peer) noteSubmit(s *transport.PeerSubmit) {
+	p.takesRepeats.Store(s.Repeats)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.applied[s.Group] = s.Applied
 	if len(p.applied) > unservedMax {
 		clear(p.applied) // most are of deleted shards
 	}
-	p.oneOrder = !s.Sessions
 }
 
 // unservedMax limits the groups without a dispatcher whose refusals a link remembers.

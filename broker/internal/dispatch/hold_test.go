@@ -32,7 +32,7 @@ func (withoutQueues) HeldForLetters([]uint64, fsm.HoldRule) fsm.HeldQueue { retu
 
 func TestHoldsDoNotDeadlockALeaderThatStepsDown(t *testing.T) {
 	g := new(steppingDown)
-	d := newDispatcher(NewNode(t.Context(), Options{BacklogLimit: 1000}), g, GroupOptions{Alarms: func() Alarms { return 0 }})
+	d := newDispatcher(NewNode(t.Context(), Options{BacklogLimit: 1000, Now: func() int64 { return 0 }}), g, GroupOptions{Alarms: func() Alarms { return 0 }})
 	g.d, d.route = d, Leads
 	d.setMemory(memory{overhead: 1050})
 	done := make(chan struct{})

@@ -17,7 +17,6 @@ import (
 //
 //   - While a session has a loader, all its output goes through it, so that the output stays in order.
 //   - The loader ends when it has nothing left, and the link's goroutine takes over again.
-//   - A node that needs the results of all sessions in order (peer.oneOrder) gets one loader for the whole group.
 //
 // A link reads only two records at a time, because more would take IOPS from the log. Letting the other node ask
 // for them would cost a round trip for each.
@@ -37,16 +36,10 @@ func (p *peer) divert(j *relayJob) {
 	o := j.output
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	keyOf := func(session api.SessionID) loadKey {
-		if p.oneOrder {
-			return loadKey{group: j.group}
-		}
-		return loadKey{j.group, session}
-	}
 	// Start a loader for each session that needs one. It cannot look for its jobs before p.mu is released, and by then
 	// they are queued.
 	o.eachInFile(func(session api.SessionID, _ int) {
-		key := keyOf(session)
+		key := loadKey{j.group, session}
 		if _, ok := p.loading[key]; !ok {
 			p.loading[key] = nil
 			p.loaders.Go(func() { p.runLoader(key) })
@@ -59,7 +52,7 @@ func (p *peer) divert(j *relayJob) {
 	}
 	parts := map[loadKey]*Output{}
 	o.split(func(session api.SessionID) *Output {
-		key := keyOf(session)
+		key := loadKey{j.group, session}
 		if _, ok := p.loading[key]; ok && parts[key] == nil {
 			parts[key] = outputs.Get().(*Output)
 		}
@@ -72,6 +65,7 @@ func (p *peer) divert(j *relayJob) {
 		for i := range part.Deliveries {
 			moved.bytes += int64(part.Deliveries[i].ref.InMemory())
 		}
+		moved.bytes = min(moved.bytes, j.bytes) // the job has counted a record with repeats only once
 		j.bytes -= moved.bytes
 		p.loading[key] = append(p.loading[key], moved)
 	}

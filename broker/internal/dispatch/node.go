@@ -152,7 +152,8 @@ type peer struct {
 	done   chan struct{} // closed when the goroutine and its loaders have ended
 	wake   chan struct{} // capacity 1
 
-	waiting atomic.Int64 // bytes of the jobs that are not sent yet
+	waiting      atomic.Int64 // bytes of the jobs that are not sent yet
+	takesRepeats atomic.Bool  // the node has announced transport.PeerSubmit.Repeats
 
 	// A loader is a goroutine that reads the records of a session's output from files, so that other sessions need
 	// not wait for the disk (load.go). The two channels are semaphores.
@@ -160,11 +161,10 @@ type peer struct {
 	reads      chan struct{}  // has one element for each read of a file
 	largeLoads chan struct{}  // has one element for each loader that reserves much memory
 
-	mu       sync.Mutex
-	queue    []relayJob             // limited by the credit of the consumers there and by the commands that the node may forward
-	loading  map[loadKey][]relayJob // the jobs that each loader has taken over from queue
-	applied  map[uint32]uint64      // by group: the log index that the node's replica last reported as applied
-	oneOrder bool                   // the node needs the results of all sessions in order, so they share a loader
+	mu      sync.Mutex
+	queue   []relayJob             // limited by the credit of the consumers there and by the commands that the node may forward
+	loading map[loadKey][]relayJob // the jobs that each loader has taken over from queue
+	applied map[uint32]uint64      // by group: the log index that the node's replica last reported as applied
 
 	// Only PeerFrame uses these.
 	events   transport.PeerEvents // the frame being handled

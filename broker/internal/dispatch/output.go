@@ -58,17 +58,22 @@ type Delivery struct {
 	Handle *Handle  // nil for a client of another node
 	SendBy int64    // the receiver's deadline for sending it; this package does not use it
 	ref    body.Ref // where the record is, in memory or in a file
+	pins   int      // memory that the loaded record keeps from being freed: see share.go
 	found  bool     // the record was dropped, and FindRecords has set ref again
 }
 
 // Size returns the largest size of the delivery in a frame.
 func (d *Delivery) Size() int {
-	// The record is loaded, referred to or dropped, and each case has its size in another field.
-	n := frames.HeadBytes + max(len(d.Delivery.Record), d.ref.Len(), int(d.RecordBytes))
+	n := frames.HeadBytes + d.recordSize()
 	if d.Delivery.Death != nil { // a dead letter carries its history
 		n += frames.DeathBytes(d.Delivery.Death)
 	}
 	return n
+}
+
+// recordSize returns the size of the record, which is loaded, referred to or dropped.
+func (d *Delivery) recordSize() int {
+	return max(len(d.Delivery.Record), d.ref.Len(), int(d.RecordBytes))
 }
 
 // Answer is the response to a request for a client. The record is loaded as for a Delivery.
@@ -222,24 +227,30 @@ func (o *Output) add(e *fsm.Effect, h *Handle) {
 			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
 			Attempt: e.Attempt, Failures: e.Failures, LeaseMs: e.LeaseMillis, EnqueuedMs: e.EnqueuedMillis,
 			Death: e.Death, Request: e.Request, Moved: e.Moved,
-		}}, h, 0, e.Body, false}) // the receiver sets SendBy, and FindRecords sets found
+		}}, h, 0, e.Body, e.Body.Pins(), false}) // the receiver sets SendBy, and FindRecords sets found
 	}
 }
 
-// fromLeader adds the events that the leader sent for the clients of this node, except the results.
-func (g *grouping) fromLeader(e *transport.PeerEvents) {
+// fromLeader adds the events that the leader sent for the clients of this node, except the results. Their
+// records are in a frame of frameBytes.
+func (g *grouping) fromLeader(e *transport.PeerEvents, frameBytes int) {
+	pins := frameBytes
+	if frameBytes > relayFrameBytes { // a delivery that waits must not keep so much
+		for i := range e.Deliveries {
+			x := &e.Deliveries[i].Delivery
+			x.Record = isolate(x.Record, frameBytes)
+		}
+		pins = 0
+	}
+	fillRepeats(e.Deliveries)
 	s := &g.dispatcher.sessions
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range e.Deliveries {
-		// The frame has an oversized record only once, in its first delivery.
-		if sharesRecord(e, &x.Delivery) {
-			x.Delivery.Record = e.Deliveries[0].Delivery.Record
-		}
 		if h := s.find(x.Session, x.Epoch, 0); h != nil { // 0: whichever connection attached last
 			x.Delivery.Handle = h.Number
 			item := g.receiver(h.Receiver)
-			item.Deliveries = append(item.Deliveries, Delivery{PeerDelivery: x, Handle: h})
+			item.Deliveries = append(item.Deliveries, Delivery{PeerDelivery: x, Handle: h, pins: pins})
 		} else if x.Delivery.Token == 0 { // no lease: the client is gone, and a message without acks is lost
 			g.dispatcher.node.o.Unsent.Inc()
 		}
@@ -262,6 +273,7 @@ func (g *grouping) fromLeader(e *transport.PeerEvents) {
 
 // flush passes the output to the receivers and links, and resets the grouping.
 func (g *grouping) flush() {
+	g.shareRecords()
 	for r, item := range g.receivers {
 		r.Receive(item)
 	}

@@ -28,13 +28,14 @@ type ownCommand struct {
 	command []byte                // encoded
 	local   bool                  // only valid while this node leads, so it is never forwarded
 	result  chan transport.Result // capacity 1; if it is set, the command is not repeated
+	copies  int32                 // see op.copies
 }
 
 func newOwn(session api.SessionID, x command.Command) ownCommand {
 	return ownCommand{kind: x.Kind(), session: session, command: command.Append(nil, x)}
 }
 
-func (o *ownCommand) op() op { return op{Request: Request{Kind: o.kind}, own: o} }
+func (o *ownCommand) op() op { return op{Request: Request{Kind: o.kind}, own: o, copies: o.copies} }
 
 // Propose proposes commands of the broker itself in one entry, before all others, if this node leads. It does
 // not repeat them. The channel gets the result of the last one, which the caller may ignore.
@@ -57,21 +58,29 @@ func (d *Dispatcher) Propose(commands ...command.Command) <-chan transport.Resul
 }
 
 // ProposeInOrder is like Propose, but for the commands of a session. They keep their order, and wait
-// in the queue like those of a client. If an alarm refuses one of them, it refuses all.
+// in the queue like those of a client. If an alarm or a lack of room for copies refuses one of them, it refuses all.
 func (d *Dispatcher) ProposeInOrder(session api.SessionID, commands ...command.Command) (results []<-chan transport.Result) {
 	growsBacklog := slices.ContainsFunc(commands, d.growsBacklog)
+	fanOuts := make([]fanOut, len(commands))
+	for i, x := range commands {
+		fanOuts[i] = d.fanOutOf(x, 0)
+	}
 	defer d.signal()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	refusal, alarm := d.alarmRefusal()
-	for _, x := range commands {
+	refusal, refused := d.alarmRefusal()
+	refused = refused && growsBacklog
+	for i := 0; i < len(commands) && !refused; i++ {
+		refusal, refused = d.copiesRefusal(fanOuts[i])
+	}
+	for i, x := range commands {
 		o := newOwn(session, x)
-		o.result = make(chan transport.Result, 1)
+		o.result, o.copies = make(chan transport.Result, 1), int32(fanOuts[i].memory)
 		results = append(results, o.result)
 		switch {
 		case d.route != Leads:
 			o.result <- frames.Refusal(api.CodeNoLeader, "the leader has changed")
-		case growsBacklog && alarm:
+		case refused:
 			o.result <- refusal
 		default:
 			d.addOwn(o)

@@ -47,6 +47,7 @@ type queue struct {
 	commands  int               // number of waiting commands
 	oversized int               // how many of them are oversized
 	messages  int               // about how many messages they store
+	copies    int64             // see op.copies
 	first     []*batch          // commands that go before those of all sessions
 	sessions  map[flowKey]*flow // those with commands, and idle ones whose position is ahead of the clock
 	fairQueue fairQueue         // the sessions with commands
@@ -60,7 +61,7 @@ type queue struct {
 }
 
 // flowKey identifies a session, and the link over which its commands arrive; nil for a
-// local client. A link without a session is a node that expects all its answers in order.
+// local client.
 type flowKey struct {
 	peer    *peer
 	session api.SessionID
@@ -101,6 +102,7 @@ func (q *queue) add(key flowKey, o op, encode func([]byte) []byte) {
 	last := f.batches[len(f.batches)-1]
 	size := last.add(o, encode)
 	q.messages += last.ops[len(last.ops)-1].messages()
+	q.copies += int64(o.copies)
 	// The size is known only after encoding. If the command has overfilled a batch of others, it gets a new one.
 	if len(last.ops) > 1 && len(last.commands) > q.turn {
 		next := q.spare.take()
@@ -136,6 +138,7 @@ func (q *queue) count(size int) {
 func (q *queue) uncount(b *batch) {
 	q.bytes -= counted(len(b.commands))
 	q.messages -= b.messages()
+	q.copies -= b.copies()
 	q.commands -= len(b.ops)
 	if b.oversized() {
 		q.oversized--
@@ -313,7 +316,7 @@ func (q *queue) takeAll() []*batch {
 	for _, f := range q.fairQueue {
 		all = append(all, f.batches...)
 	}
-	q.first, q.fairQueue, q.bytes, q.commands, q.oversized, q.messages = nil, nil, 0, 0, 0, 0
+	q.first, q.fairQueue, q.bytes, q.commands, q.oversized, q.messages, q.copies = nil, nil, 0, 0, 0, 0, 0
 	q.sweep()
 	return all
 }
@@ -423,6 +426,14 @@ func (b *batch) items() (n int) {
 func (b *batch) messages() (n int) {
 	for i := range b.ops {
 		n += b.ops[i].messages()
+	}
+	return n
+}
+
+// copies returns the sum of op.copies.
+func (b *batch) copies() (n int64) {
+	for i := range b.ops {
+		n += int64(b.ops[i].copies)
 	}
 	return n
 }

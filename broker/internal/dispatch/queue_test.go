@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -161,24 +160,9 @@ func TestSessionKeepsItsOrder(t *testing.T) {
 	}
 }
 
-// TestLinkWithoutSessionsKeepsItsOrder: a node of an older build must get answers in the
-// order of its commands. Otherwise it treats a command as lost.
-func TestLinkWithoutSessionsKeepsItsOrder(t *testing.T) {
+func TestTheEndOfALinkDropsOnlyItsCommands(t *testing.T) {
 	q := newTestQueue(t)
 	old, next := &peer{name: "b"}, &peer{name: "b"}
-	for range 4 {
-		q.add(flowKey{peer: old}, command.KindPublish, 200<<10)
-		q.add(flowKey{peer: old}, command.KindSettle, 100)
-	}
-	numbers := []uint64{}
-	for b := q.q.take(); b != nil; b = q.q.take() {
-		for i := range b.ops {
-			numbers = append(numbers, b.ops[i].number)
-		}
-	}
-	if !slices.IsSorted(numbers) {
-		t.Errorf("commands in the order %v", numbers)
-	}
 	q.add(flowKey{peer: old, session: api.SessionID{'a'}}, command.KindPublish, 100)
 	q.add(flowKey{peer: next, session: api.SessionID{'b'}}, command.KindPublish, 100)
 	q.q.drop(old)

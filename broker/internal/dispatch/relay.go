@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -26,6 +27,7 @@ type relayJob struct {
 	term       uint64      // the leader's Raft term
 	output     *Output
 	bytes      int64 // that the records of its deliveries take in memory
+	repeats    bool  // it has several deliveries of a record, which a frame needs only once (share.go)
 }
 
 // relay queues the output of an entry for another node. If there is no link, the output is
@@ -42,7 +44,9 @@ func (d *Dispatcher) relay(node string, item *Output) {
 	d.mu.Lock()
 	term := d.info.Term
 	d.mu.Unlock()
-	p.push(relayJob{group: d.id, dispatcher: d, term: term, output: item, bytes: p.limitRecords(d, item)})
+	j := relayJob{group: d.id, dispatcher: d, term: term, output: item}
+	p.limitRecords(&j)
+	p.push(j)
 }
 
 func (p *peer) push(j relayJob) {
@@ -95,17 +99,20 @@ func (p *peer) send(j *relayJob) error {
 		Group: j.group, Term: j.term,
 		Results: make([]transport.PeerResult, 0, len(j.output.Results)), Deliveries: make([]transport.PeerDelivery, 0, len(j.output.Deliveries)),
 	}
-	size := 0 // of frame
+	size, limit := 0, relayFrameBytes // of frame
+	inFrame := map[body.ID]bool{}     // its records that may have repeats
+	announced := p.takesRepeats.Load()
 	// reserve counts n bytes for the next item. If they do not fit, it first sends the frame and begins a new one.
 	reserve := func(n int) error {
 		items := contents(&frame)
-		if items == 0 || (size+n <= relayFrameBytes && items < relayFrameItems) { // an empty frame takes an item of any size
+		if items == 0 || (size+n <= limit && items < relayFrameItems) { // an empty frame takes an item of any size
 			size += n
 			return nil
 		}
 		err := p.sendEvents(&frame, size)
 		clear(frame.Deliveries) // frees their records
 		clear(frame.Answers)
+		clear(inFrame)
 		frame.Results, frame.Deliveries = frame.Results[:0], frame.Deliveries[:0]
 		frame.Closed, frame.Answers = frame.Closed[:0], frame.Answers[:0]
 		size = n
@@ -122,13 +129,19 @@ func (p *peer) send(j *relayJob) error {
 		d := &j.output.Deliveries[i]
 		n := d.Size()
 		rest := n - d.ref.Len() // without the record
-		// The frame already has this record, so the delivery joins it without a copy, even beyond relayFrameBytes.
-		if sharesRecord(&frame, &d.Delivery) && size+rest <= transport.LargeFrameMax && contents(&frame) < relayFrameItems {
+		shares := j.repeats && mayRepeat(d, announced)
+		// The frame already has this record, so the delivery joins it without one, even beyond the limit.
+		if shares && inFrame[idOf(&d.Delivery)] && size+rest <= transport.LargeFrameMax && contents(&frame) < relayFrameItems {
 			size, frame.Deliveries = size+rest, append(frame.Deliveries, d.PeerDelivery)
 			continue
 		}
 		if d.dropped() { // the other node finds the record itself (records.go), so it takes no space here
 			n -= int(d.RecordBytes)
+		}
+		// A loader has reserved the memory for records from files only up to relayFrameBytes.
+		limit = relayFrameBytes
+		if j.repeats && announced && !d.ref.InFile() {
+			limit = repeatFrameBytes
 		}
 		if err := reserve(n); err != nil {
 			return err
@@ -136,9 +149,13 @@ func (p *peer) send(j *relayJob) error {
 		// A delivery whose record cannot be read is left out.
 		if d.dropped() || p.read(d.ref, j.dispatcher, d.load) {
 			frame.Deliveries = append(frame.Deliveries, d.PeerDelivery)
+			if shares {
+				inFrame[idOf(&d.Delivery)] = true
+			}
 		}
 		d.drop() // only the frame keeps the record, so it is freed when the frame is sent
 	}
+	limit = relayFrameBytes
 	if j.output.restarted { // such an output has nothing else, so the frame is empty
 		return p.sendFrame(&frame, 0) // an empty frame announces the restart
 	}
@@ -159,16 +176,6 @@ func (p *peer) send(j *relayJob) error {
 		a.Answer.Record = nil // as for a delivery
 	}
 	return p.sendEvents(&frame, size)
-}
-
-// sharesRecord reports whether a delivery without acks has the oversized record that begins a frame. The frame
-// has it only once, however many consumers of the node get the message.
-func sharesRecord(e *transport.PeerEvents, x *transport.Delivery) bool {
-	if x.Token != 0 || len(e.Deliveries) == 0 {
-		return false
-	}
-	first := &e.Deliveries[0].Delivery
-	return frames.Oversized(len(first.Record)) && first.Index == x.Index && first.Position == x.Position
 }
 
 // contents returns the number of items in a frame.
@@ -210,7 +217,7 @@ func (p *peer) takeEvents(payload []byte) error {
 	g := p.grouping
 	g.dispatcher = d
 	d.answerForwarded(g, e.Results) // results first: that of an Attach binds the handle which the deliveries need
-	g.fromLeader(e)
+	g.fromLeader(e, len(payload))
 	g.flush()
 	clear(e.Deliveries) // otherwise their records would live as long as the link
 	clear(e.Answers)

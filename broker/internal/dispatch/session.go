@@ -69,7 +69,7 @@ func (h *Handle) Ended() bool { return h.ended.Load() }
 // Connection returns the number of the connection, see command.Attach; 0: it has none yet.
 func (h *Handle) Connection() uint32 { return h.connection.Load() }
 
-// DrawConnection gives the handle a random connection number. The machine version must support that.
+// DrawConnection gives the handle a random connection number.
 func (h *Handle) DrawConnection() { h.connection.Store(1 + rand.Uint32N(math.MaxUint32)) } // never 0
 
 // Remove removes the handle, because another one replaces it or its session has ended.

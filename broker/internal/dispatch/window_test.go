@@ -17,23 +17,11 @@ import (
 // distantGroup commits an entry after a round trip over a link of limited bandwidth. It applies nothing.
 type distantGroup struct {
 	*memoryGroup
-	version            command.Version
 	roundTrip, perByte time.Duration
 
 	mu             sync.Mutex
 	free           time.Time // when the link has sent everything
 	inFlight, most int       // entries
-}
-
-type versionView struct {
-	fsm.View
-	version command.Version
-}
-
-func (v versionView) Version() command.Version { return v.version }
-
-func (g *distantGroup) View(f func(fsm.View)) {
-	g.memoryGroup.View(func(v fsm.View) { f(versionView{v, g.version}) })
 }
 
 func (g *distantGroup) Propose(commands []byte, count int) func() (fsm.Applied, error) {
@@ -55,20 +43,18 @@ func (g *distantGroup) Propose(commands []byte, count int) func() (fsm.Applied, 
 func TestMoreEntriesAreInFlightOnlyWhileTheyDelayNobody(t *testing.T) {
 	const size, ms = 60 << 10, time.Millisecond // each command is an entry
 	for name, tc := range map[string]struct {
-		version            command.Version
 		roundTrip, perByte time.Duration
 		queueBytes, want   int
 	}{
-		"distant followers": {versionWindow, 20 * ms, 1, 8 << 20, windowEntries},
-		"little memory":     {versionWindow, 20 * ms, 1, 12 * size, 5},
-		"older followers":   {versionWindow - 1, 20 * ms, 1, 8 << 20, 2},
-		"limited bandwidth": {versionWindow, ms, 20, 8 << 20, 2},
+		"distant followers": {20 * ms, 1, 8 << 20, windowEntries},
+		"little memory":     {20 * ms, 1, 12 * size, 5},
+		"limited bandwidth": {ms, 20, 8 << 20, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t)
 				n.o.SubmitQueueBytes = tc.queueBytes
-				g := &distantGroup{memoryGroup: newMemoryGroup(0), version: tc.version, roundTrip: tc.roundTrip, perByte: tc.perByte}
+				g := &distantGroup{memoryGroup: newMemoryGroup(0), roundTrip: tc.roundTrip, perByte: tc.perByte}
 				d := n.Open(g, GroupOptions{Alarms: func() Alarms { return 0 }, RouteChanged: func() {}})
 				d.SetLeader(transport.GroupInfo{Leader: "a", Term: 1}, true)
 				send := func(session byte, count, bytes int) results {

@@ -73,16 +73,25 @@ const NoMemoryToRead = "the node has no memory to read a large message: try agai
 // DedupIDs reads the encoded deduplication IDs of messages that are to be moved to a queue with unique jobs.
 // It reads one record at a time, and reserves the memory of one copy for it. It returns nil if it gets no memory;
 // the state machine then answers the move with CodeBusy.
-func DedupIDs(ctx context.Context, pool *budget.Pool, records fsm.MovedRecords) (ids []byte) {
+func DedupIDs(ctx context.Context, pool *budget.Pool, records fsm.MovedRecords) []byte {
+	return readMoved(ctx, pool, records, fsm.MovedRecords.DedupIDs)
+}
+
+// Priorities is like DedupIDs, for the priorities of messages that are to be moved to a queue with more than 32.
+func Priorities(ctx context.Context, pool *budget.Pool, records fsm.MovedRecords) []byte {
+	return readMoved(ctx, pool, records, fsm.MovedRecords.Priorities)
+}
+
+func readMoved(ctx context.Context, pool *budget.Pool, records fsm.MovedRecords, read func(fsm.MovedRecords) []byte) (all []byte) {
 	for i, r := range records {
 		release, err := ReserveRead(ctx, pool, r.Len(), 1)
 		if err != nil {
 			return nil
 		}
-		ids = append(ids, records[i:i+1].DedupIDs()...)
+		all = append(all, read(records[i:i+1])...)
 		release()
 	}
-	return ids
+	return all
 }
 
 // ResultBytes returns the largest size of a result.

@@ -183,11 +183,20 @@ func (t *Trace) collect(all []found, block int64, group uint32, matches map[mess
 }
 
 func (s *eventSource) event(e *storedEvent, group uint32) transport.TraceEvent {
-	return transport.TraceEvent{
+	x := transport.TraceEvent{
 		Index: e.index, WallMs: e.wallMillis, Queue: s.queue, Kind: s.kind, Token: e.token,
 		Session: s.session, Consumer: s.consumer, Node: s.node, Detail: s.detail, Taker: s.taker,
 		Group: group, Message: transport.BrowseID{Index: e.idIndex, Position: e.idPosition},
 	}
+	switch r := s.route; {
+	case r == nil:
+	case s.kind == api.TracePublished:
+		x.Exchange, x.RoutingKey = r.exchange, r.validKey()
+		x.Detail = transport.RouteText(x.Exchange, x.RoutingKey)
+	default: // a drop, whose Queue is the exchange
+		x.Detail += ` (key "` + r.validKey() + `")`
+	}
+	return x
 }
 
 func sortFound(all []found) {
@@ -277,7 +286,11 @@ func shortenDetails(events []transport.TraceEvent) {
 	for i := range slices.Backward(events) {
 		e := &events[i]
 		bytes += len(e.Detail)
-		if bytes > replyTextBytes && len(e.Detail) > short {
+		if bytes <= replyTextBytes {
+			continue
+		}
+		e.Exchange, e.RoutingKey = "", ""
+		if len(e.Detail) > short {
 			e.Detail = strings.ToValidUTF8(e.Detail[:short], "") + "…" // the cut may split a character
 		}
 	}

@@ -6,6 +6,7 @@ package trace
 
 import (
 	"hash/maphash"
+	"strings"
 	"sync"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -114,13 +115,44 @@ type eventSource struct {
 	session                   api.SessionID
 	consumer                  uint32 // 0: none
 	events                    uint16 // that share it, and are not forgotten
+	drop                      api.DropReason
 	kind, queue, node, detail string
+	route                     *route // nil: none
 	taker                     api.Taker
 	loop                      *loop
 }
 
+// route is the exchange and the key of a published or dropped message.
+type route struct{ exchange, key string }
+
+// routeBytes is the size of a route without its texts.
+const routeBytes = 32
+
+// address returns the exchange and the key of an event. Both are "" if it has none.
+func (s *eventSource) address() route {
+	if s.route == nil {
+		return route{}
+	}
+	return *s.route
+}
+
+// validKey returns the key as a reply can have it.
+func (r route) validKey() string { return strings.ToValidUTF8(r.key, "?") }
+
+// textSize returns the bytes that the detail and the route of an event count for.
+func textSize(detail string, r route) int {
+	if r.exchange == "" {
+		return len(detail)
+	}
+	return len(detail) + routeBytes + len(r.exchange) + len(r.key)
+}
+
 func sourceOf(e *fsm.TraceEvent, l *loop) eventSource {
-	return eventSource{e.Session, e.Consumer, 1, e.Kind, e.Queue, e.Node, e.Detail, e.Taker, l}
+	s := eventSource{e.Session, e.Consumer, 1, e.Drop, e.Kind, e.Queue, e.Node, e.Detail, nil, e.Taker, l}
+	if e.Exchange != "" {
+		s.route = &route{strings.Clone(e.Exchange), strings.Clone(e.Key)}
+	}
+	return s
 }
 
 // repeating returns the part of s that is equal in repeated events. The session counts only for a consumer,
@@ -139,7 +171,7 @@ func (b *eventBlock) source(e *fsm.TraceEvent, l *loop) uint16 {
 	for i := n - 1; i >= max(0, n-recentSources) && l == nil; i-- {
 		s := &b.sources[i]
 		if s.detail == e.Detail && s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue &&
-			s.node == e.Node && s.taker == e.Taker && s.loop == nil {
+			s.node == e.Node && s.taker == e.Taker && s.drop == e.Drop && s.address() == (route{e.Exchange, e.Key}) && s.loop == nil {
 			s.events++
 			return uint16(i)
 		}
@@ -193,7 +225,8 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 	}
 	// Make room for the event and for its detail. All details together may take textBytes for each event of a full
 	// ring. An empty ring takes a detail of any size.
-	for t.next-t.first == uint64(t.max) || (t.next > t.first && t.text+len(e.Detail) > textBytes*t.max) {
+	size := textSize(e.Detail, route{e.Exchange, e.Key})
+	for t.next-t.first == uint64(t.max) || (t.next > t.first && t.text+size > textBytes*t.max) {
 		t.forget()
 	}
 	b := t.block(t.next)
@@ -209,7 +242,7 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 	}
 	t.sources = len(b.sources)
 	t.next++
-	t.text += len(e.Detail)
+	t.text += size
 }
 
 // mark adds the marks of the next event. The link comes first, so that a search, which reads backwards, meets it last.
@@ -255,10 +288,10 @@ func (t *Trace) forget() {
 	if s.loop != nil {
 		delete(t.loops, loopKey{e.id(), s.repeating()})
 	}
-	t.text -= len(s.detail)
+	t.text -= textSize(s.detail, s.address())
 	s.events--
 	if s.events == 0 {
-		s.detail = "" // frees the text now, although the block stays
+		s.detail, s.route = "", nil // frees the texts now, although the block stays
 	}
 	t.from, t.fromWall = e.index+1, e.wallMillis // the events of this entry are no longer complete
 	t.first++

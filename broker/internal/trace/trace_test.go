@@ -123,3 +123,24 @@ func TestEventsShareAnEqualDetailUntilTheLastIsForgotten(t *testing.T) {
 		t.Fatalf("%q is kept, and %d bytes are counted", kept, tr.text)
 	}
 }
+
+func TestRoutesAreWordedForTheReplyAndThenFreed(t *testing.T) {
+	tr := New(10)
+	tr.Add(fsm.TraceEvent{Kind: api.TracePublished, Exchange: "x", Key: "a\xff"})
+	tr.Add(fsm.TraceEvent{Kind: api.TracePublished, Exchange: "x", Key: "b"})
+	tr.Add(fsm.TraceEvent{Kind: api.TraceDropped, Detail: "unroutable", Exchange: "x"})
+	var got []string
+	for _, e := range tr.Find(api.MessageID{}).Events {
+		got = append(got, e.Exchange, e.RoutingKey, e.Detail)
+	}
+	want := []string{"x", "a?", `through exchange x with key "a?"`, "x", "b", `through exchange x with key "b"`, "", "", `unroutable (key "")`}
+	if !slices.Equal(got, want) {
+		t.Fatalf("%q, want %q", got, want)
+	}
+	for range 10 {
+		tr.Add(fsm.TraceEvent{})
+	}
+	if kept := tr.blocks[0].sources[0].route; kept != nil || tr.text != 0 {
+		t.Fatalf("%v is kept, and %d bytes are counted", kept, tr.text)
+	}
+}

@@ -194,16 +194,9 @@ func (s *eventSource) use() (k useKey[Actor], routingKey string) {
 	case s.node == "": // no session has caused the event
 		return k, ""
 	case s.kind == api.TracePublished:
-		k.way = transport.UsePublishes
-		// The event has the exchange and the key only in its text: through exchange NAME with key "KEY".
-		if rest, routed := strings.CutPrefix(s.detail, "through exchange "); routed {
-			k.exchange, rest, _ = strings.Cut(rest, ` with key "`)
-			routingKey = strings.TrimSuffix(rest, `"`)
-		}
-	case s.kind == api.TraceDropped && strings.HasPrefix(s.detail, api.DropUnroutable.String()):
-		// The event has the exchange or topic in place of a queue, and its text ends with (key "KEY").
-		_, key, _ := strings.Cut(s.detail, ` (key "`)
-		return useKey[Actor]{who: Actor{s.session, s.node}, way: transport.UsePublishes, exchange: s.queue}, strings.TrimSuffix(key, `")`)
+		k.way, k.exchange = transport.UsePublishes, s.address().exchange
+	case s.drop == api.DropUnroutable: // the event has the exchange or topic in place of a queue
+		return useKey[Actor]{who: Actor{s.session, s.node}, way: transport.UsePublishes, exchange: s.queue}, s.address().validKey()
 	case s.kind == api.TraceDelivered && s.consumer == 0: // without a consumer: the client fetched the message once
 		k.way = transport.UseTakes
 	case s.kind == api.TraceDelivered:
@@ -212,7 +205,7 @@ func (s *eventSource) use() (k useKey[Actor], routingKey string) {
 		return k, ""
 	}
 	k.who, k.queue = Actor{s.session, s.node}, s.queue
-	return k, routingKey
+	return k, s.address().validKey()
 }
 
 // Uses returns the services that have recently used queues, in the order in which they began.

@@ -28,6 +28,11 @@ func (t *usedTrace) event(kind string, session api.SessionID, queue, detail stri
 	t.Add(fsm.TraceEvent{WallMillis: t.now.UnixMilli(), Kind: kind, Session: session, Node: "n1", Queue: queue, Detail: detail})
 }
 
+// routed adds an event of a message with an address.
+func (t *usedTrace) routed(kind string, session api.SessionID, queue, key string, drop api.DropReason) {
+	t.Add(fsm.TraceEvent{WallMillis: t.now.UnixMilli(), Kind: kind, Session: session, Node: "n1", Queue: queue, Exchange: "events", Key: key, Drop: drop})
+}
+
 // after lets time pass, and returns the uses.
 func (t *usedTrace) after(d time.Duration) transport.UseList {
 	t.now = t.now.Add(d)
@@ -45,7 +50,7 @@ func (t *usedTrace) after(d time.Duration) transport.UseList {
 
 func TestARarePublisherOutlastsTheRing(t *testing.T) {
 	x := newUsedTrace(1000)
-	x.event(api.TracePublished, api.SessionID{'a'}, "reports", `through exchange events with key "daily "report""`)
+	x.routed(api.TracePublished, api.SessionID{'a'}, "reports", `daily "report"`, 0)
 	x.event(api.TraceDelivered, api.SessionID{'b'}, "reports", "")
 	x.event(api.TracePublished, api.SessionID{}, "letters", "")
 	want := []transport.Use{
@@ -55,7 +60,7 @@ func TestARarePublisherOutlastsTheRing(t *testing.T) {
 	require.Equal(t, want, x.after(time.Second).Uses)
 	for second := range 600 { // a session and a key for each message
 		for i := range 40 {
-			x.event(api.TracePublished, api.SessionID{'c', byte(second), byte(i)}, "orders", fmt.Sprintf(`through exchange events with key "%d"`, i))
+			x.routed(api.TracePublished, api.SessionID{'c', byte(second), byte(i)}, "orders", fmt.Sprint(i), 0)
 		}
 		got := x.after(time.Second)
 		require.Equal(t, want, got.Uses[:2])
@@ -72,7 +77,7 @@ func TestUnroutablePublishesKeepTheirLatestKeys(t *testing.T) {
 	x.deleted = func(string) bool { return true }
 	x.event(api.TraceDropped, api.SessionID{'b'}, "orders", "full: the queue was full")
 	for _, key := range []string{"z", "old", "z", `a")`, strings.Repeat("ä", 100)} {
-		x.event(api.TraceDropped, api.SessionID{'a'}, "events", `unroutable: no binding or subscription matches (key "`+key+`")`)
+		x.routed(api.TraceDropped, api.SessionID{'a'}, "events", key, api.DropUnroutable)
 		x.after(0)
 	}
 	got := x.after(pruneEvery)

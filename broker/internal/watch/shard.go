@@ -157,7 +157,7 @@ func waitOf(m transport.Watch) time.Duration {
 func (s *Shard) decide(ctx context.Context, m transport.Watch) (transport.WatchReply, error) {
 	want := int(min(m.Want, wantMax))
 	if m.WaitMs > 0 {
-		return s.board.wait(ctx, m.Queue, want, waitOf(m))
+		return s.board.wait(ctx, m, want)
 	}
 	if r := s.board.ask(m, want); r.Messages > 0 || r.Gone {
 		return r, nil

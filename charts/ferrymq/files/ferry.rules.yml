@@ -56,12 +56,10 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "If a process has ended, its log and exit code say why. Start it again with its data directory. If it runs, check the token of Prometheus and the network. See docs/operations/monitoring.md#a-node-does-not-answer"
 
-      # A cluster of one node, or a shard with one replica, never tolerates a failure. The second line is
-      # for nodes up to 0.3.0, which lack ferry_cluster_voters.
+      # A cluster of one node, or a shard with one replica, never tolerates a failure.
       - alert: FerryNoFailureTolerated
         expr: |
           max by (job, group) (ferry_cluster_failure_tolerance and on (job, instance, group) ferry_cluster_leader == 1) == 0
-          and on (job, group) count by (job, group) (last_over_time(ferry_cluster_term[1h])) > 1
           unless on (job, group) (ferry_cluster_voters == 1 and on (job, instance, group) ferry_cluster_leader == 1)
         for: 1m
         labels: {severity: critical}
@@ -378,13 +376,8 @@ groups:
           summary: "{{ $value }} of the consumers of {{ $labels.queue }} keep failing, and get only probes"
           description: "For six minutes, some consumers of a queue have failed every message and get only probes, while others succeed. `ferry consumer list QUEUE` shows which ones. Repair or stop them."
 
-      # The second line is for nodes up to 0.3.0, which lack ferry_queue_limit.
       - alert: FerryQueueNearlyFull
-        expr: |
-          max by (job, group, queue) (
-            ferry_queue_limit_used / clamp_min(ferry_queue_limit, 1) > 0.8
-            or ferry_queue_messages / ferry_queue_limit_messages > 0.8 or ferry_queue_bytes / ferry_queue_limit_bytes > 0.8
-          )
+        expr: max by (job, group, queue) (ferry_queue_limit_used / clamp_min(ferry_queue_limit, 1)) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -7,5 +7,5 @@
 // never changes a replica, and does nothing in a cluster without a layout.
 //
 // Start reading at catalog.go. exchange.go has the request between nodes, leads.go what
-// leaders report, and file.go the format on the disk.
+// leaders report, capacities.go the room of the nodes, and file.go the format on the disk.
 package catalog

@@ -39,7 +39,7 @@ type Summary struct {
 	Leads  []Lead       // the shards that the sender leads
 	Copy   command.Copy `body:"required"` // the parts that the receiver is known to lack
 
-	Capacity *layout.Capacity // nil from an older build
+	Capacity *layout.Capacity
 }
 
 // summary returns the summary of this node. other is the last summary of the receiver, or nil if that is

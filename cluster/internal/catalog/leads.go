@@ -36,7 +36,7 @@ type Lead struct {
 	Voters     []string
 	Settled    bool `body:"required"` // that configuration is committed
 
-	MachineVersion uint16   // 0 from an older build
+	MachineVersion uint16
 	Stalled        []string // members that fall behind for a full disk
 	LowOnDisk      []string // voters that should not lead, because they would hold queues for which a majority has room
 }
@@ -133,10 +133,9 @@ func (c *Catalog) Leader(group uint32) (info transport.GroupInfo, usersRevision 
 	return info, lead.Users
 }
 
-// MachineVersion returns a machine version that a shard has reached, as far as a leader has reported.
-// Without a report, that is the version that every cluster with shards has.
+// MachineVersion returns a machine version that a shard has reached, as far as a leader has reported, or 0.
 func (c *Catalog) MachineVersion(group uint32) command.Version {
-	return max(command.VersionShards, c.reportedVersion(c.Layout().Shard(group)))
+	return c.reportedVersion(c.Layout().Shard(group))
 }
 
 // HighestVersion returns the highest machine version that the leader of any shard has reported, or 0.
@@ -212,11 +211,6 @@ func (c *Catalog) Shards() transport.ShardList {
 		for _, w := range waits {
 			if w.Shard == s.Name {
 				info.Waits = append(info.Waits, transport.ReplicaWait{Node: w.Node, Lacks: w.Lacks()})
-			}
-		}
-		for _, user := range slices.Sorted(maps.Keys(l.Homes)) { // Homes maps a user to its shard
-			if l.Homes[user] == s.Group {
-				info.Users = append(info.Users, user)
 			}
 		}
 		list.Shards = append(list.Shards, info)

@@ -32,7 +32,7 @@ func (c *Controller) capacityNotes(edit *layout.Layout, moves []transport.Move, 
 	capacities := c.o.Catalog.Capacities()
 	for _, n := range edit.Nodes {
 		if _, known := capacities.Nodes[n.Name]; !known && slices.ContainsFunc(moves, func(m transport.Move) bool { return m.To == n.Name }) {
-			notes = append(notes, "node "+n.Name+" has not reported its memory and disk space: with an older build, it takes replicas without a check")
+			notes = append(notes, "node "+n.Name+" has not reported its memory and disk space yet")
 		}
 	}
 	if dryRun {

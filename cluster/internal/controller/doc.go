@@ -13,7 +13,8 @@
 //	shards.go      creates, assigns and deletes shards
 //	replicas.go    changes the number of a shard's replicas
 //	generation.go  begins and opens generations; recovers a lost majority
-//	nodes.go       adds, drains and removes nodes; rebalance
+//	nodes.go       adds and drains nodes; rebalance
+//	remove.go      takes a node out for good
 //	capacity.go    the replicas that wait for memory or disk space
 //	leaders.go     evens out the leaders
 //	restore.go     the layout of a restored backup

@@ -159,7 +159,7 @@ func errInUse(used Names, shard string) error {
 	name := used.Names[0]
 	// A setting may only refer to the name as a destination. CodeInUse would wrongly say that the name exists.
 	if used.Destination {
-		return transport.Errorf(api.CodeConflict, "%s is named for dead letters or as an alternate in shard %s, and would get no messages in another: "+
+		return transport.Errorf(api.CodeConflict, "%s is named for dead letters, by an SNS subscription or as an alternate in shard %s, and would get no messages in another: "+
 			"create it with the durability of that shard, use another name, or first remove that setting, which `ferry export` shows", name, shard)
 	}
 	return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue, topic or exchange cannot move to another shard: "+

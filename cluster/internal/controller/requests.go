@@ -46,7 +46,7 @@ type ShardRequest struct {
 type Names struct {
 	Names []string `body:"required"`
 	// Destination is set if nothing with the leaving name exists, but the shard would send messages to it: it is a
-	// queue's target for dead letters, or an exchange's alternate for unroutable messages.
+	// queue's target for dead letters, the queue of an SNS subscription, or an exchange's alternate for unroutable messages.
 	Destination bool
 }
 

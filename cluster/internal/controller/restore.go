@@ -3,7 +3,6 @@ package controller
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -38,9 +37,7 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 	// edit is a copy of l with the next revision. Revisions only rise, and no group number is used twice, so both
 	// go on above those of the cluster and of the backup.
 	edit.Revision, edit.NextGroup = max(edit.Revision, saved.Revision+1), max(edit.NextGroup, saved.NextGroup)
-	// Names assigns the names of queues and the like to shards. Homes has, by user, the shard for clients that
-	// work in only one shard.
-	edit.Names, edit.Homes = slices.Clone(saved.Names), maps.Clone(saved.Homes)
+	edit.Names = slices.Clone(saved.Names)
 	// The first shard is main. With Replicas 0 it has a replica on each node. If its number was fixed in the
 	// backup, it is fixed here too.
 	if saved.Shards[0].Replicas > 0 {

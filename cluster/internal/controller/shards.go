@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -15,16 +14,15 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// This file has the operator's commands that create and delete shards, and assign names and users to them.
+// This file has the operator's commands that create and delete shards, and assign names to them.
 // Each of them may change which shard owns a name, so each is a handover (names.go), which fails if such a
 // name is in use. A command may arrive twice, because its answer was lost.
 //
 // Several shards that are created together are a family: "jobs" with a count of 2 makes jobs-0 and jobs-1,
-// which share its names. A user's home is the shard that serves those of its clients that do not route by
-// name.
+// which share its names.
 
 // createShard performs transport.ControlCreateShard. A shard that exists with the same
-// settings only gets the names and users.
+// settings only gets the names.
 func (c *Controller) createShard(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
 	if err := checkCreation(q); err != nil {
 		return transport.ShardReply{}, transport.Errorf(api.CodeInvalid, "%v", err)
@@ -36,13 +34,13 @@ func (c *Controller) createShard(ctx context.Context, q transport.ShardChange) (
 		if groups, err = c.ensureShards(edit, q); err != nil {
 			return nil, err
 		}
-		return c.give(edit, q, groups)
+		return give(q, groups)
 	})
 	if err != nil {
 		return transport.ShardReply{}, err
 	}
 	reply := c.await(ctx, l, groups...)
-	reply.Notes = append(warnings(l, groups), waitNotes(c.waits(l), l.Named(q.Shard)...)...)
+	reply.Notes = slices.Concat(warnings(l, groups), waitNotes(c.waits(l), l.Named(q.Shard)...), notesOnUsers(q))
 	return reply, nil
 }
 
@@ -133,26 +131,18 @@ func warnings(l *layout.Layout, groups []uint32) (notes []string) {
 	return notes
 }
 
-// give makes a shard the home of the users in a request. It returns the assignments that give the
-// request's names to the groups.
-func (c *Controller) give(edit *layout.Layout, q transport.ShardChange, groups []uint32) (changes []route.Assignment, _ error) {
-	if len(q.Names)+len(q.Users) > api.MaxAssignments {
-		return nil, transport.Errorf(api.CodeLimit, "at most %d names and users", api.MaxAssignments)
+// notesOnUsers tells a client of 0.10.0 that the users in its request have no effect.
+func notesOnUsers(q transport.ShardChange) []string {
+	if len(q.Users) == 0 {
+		return nil
 	}
-	now, _ := c.o.Main.Leading()
-	for _, user := range q.Users {
-		switch {
-		case len(groups) > 1:
-			return nil, transport.Errorf(api.CodeInvalid, "a user is assigned to one shard, and %s has %d: name one of them", q.Shard, len(groups))
-		case now.Access.Rules.User(user) == nil:
-			return nil, transport.Errorf(api.CodeNotFound, "user %.200q: see %v", user, remedy.Ferry("user list"))
-		case groups[0] == route.Main: // main is the home of every user without an entry
-			delete(edit.Homes, user)
-		case edit.Homes == nil:
-			edit.Homes = map[string]uint32{user: groups[0]}
-		default:
-			edit.Homes[user] = groups[0]
-		}
+	return []string{"users are no longer assigned to shards: a client that knows no shards works only in main"}
+}
+
+// give returns the assignments that give the names of a request to the groups.
+func give(q transport.ShardChange, groups []uint32) (changes []route.Assignment, _ error) {
+	if len(q.Names) > api.MaxAssignments {
+		return nil, transport.Errorf(api.CodeLimit, "at most %d names", api.MaxAssignments)
 	}
 	for _, pattern := range slices.Compact(slices.Sorted(slices.Values(q.Names))) {
 		if err := route.CheckPattern(pattern); err != nil {
@@ -194,24 +184,19 @@ func (c *Controller) change(ctx context.Context, shard string, f func(edit *layo
 
 // assign performs transport.ControlAssign.
 func (c *Controller) assign(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
-	return c.change(ctx, q.Shard, func(edit *layout.Layout, groups []uint32) ([]route.Assignment, error) {
-		return c.give(edit, q, groups)
+	reply, err := c.change(ctx, q.Shard, func(_ *layout.Layout, groups []uint32) ([]route.Assignment, error) {
+		return give(q, groups)
 	})
+	reply.Notes = append(reply.Notes, notesOnUsers(q)...)
+	return reply, err
 }
 
-// unassign performs transport.ControlUnassign. A name or user without an assignment only
+// unassign performs transport.ControlUnassign. A name without an assignment only
 // gets a note, because the control may be a repetition.
 func (c *Controller) unassign(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
 	var notes []string
 	reply, err := c.change(ctx, q.Shard, func(edit *layout.Layout, groups []uint32) (changes []route.Assignment, _ error) {
-		notes = nil // a handover may call this function twice
-		for _, user := range q.Users {
-			if home, assigned := edit.Homes[user]; assigned && slices.Contains(groups, home) {
-				delete(edit.Homes, user)
-			} else {
-				notes = append(notes, fmt.Sprintf("user %.200q is not assigned to shard %s", user, q.Shard))
-			}
-		}
+		notes = notesOnUsers(q) // a handover may call this function twice
 		for _, pattern := range slices.Compact(slices.Sorted(slices.Values(q.Names))) {
 			if a := edit.Assignment(pattern); a != nil && slices.Equal(a.Groups, groups) {
 				changes = append(changes, route.Assignment{Pattern: pattern}) // no groups: removes the assignment
@@ -241,7 +226,6 @@ func (c *Controller) deleteShard(ctx context.Context, q transport.ShardChange) (
 				changes = append(changes, route.Assignment{Pattern: a.Pattern}) // no groups: removes the assignment
 			}
 		}
-		maps.DeleteFunc(edit.Homes, func(_ string, home uint32) bool { return gone(home) })
 		edit.Shards = slices.DeleteFunc(edit.Shards, func(s layout.Shard) bool { return gone(s.Group) })
 		return changes, nil
 	})

@@ -98,29 +98,6 @@ func TestConnectionsAreCompressedIfBothNodesAgree(t *testing.T) {
 	}
 }
 
-// Release 0.5.0 takes the offer for a part of the server ID, and closes the connection.
-func TestAnOldNodeGetsAPlainRaftConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, _ := compressingMesh(t, "a")
-		defer m.closeAndRequireFreeMemory()
-		var refused atomic.Int32
-		m.nodes["b"].mux.Handle(transport.KindRaft, func(nc net.Conn, _ transport.Preface) {
-			defer nc.Close()
-			if id, _ := readServerID(nc); id != "b-00000001" {
-				refused.Add(1)
-				return
-			}
-			b := make([]byte, len(text))
-			_, _ = io.ReadFull(nc, b) // the dialer checks the echo
-			_, _ = nc.Write(b)
-		})
-		requireRaftEcho(t, m.nodes["a"], "b")
-		assert.Zero(t, refused.Load(), "the link has told that it cannot compress")
-		requireRaftEcho(t, m.nodes["a"], "a node without a link")
-		assert.EqualValues(t, 1, refused.Load())
-	})
-}
-
 func TestARefusedOfferIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _ := compressingMesh(t, "ab")

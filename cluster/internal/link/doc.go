@@ -12,5 +12,6 @@
 //	link.go        one connection: frames, requests and replies
 //	request.go     requests and replies as Go types
 //	handshake.go   the first bytes of a link and of a raft connection
+//	tooold.go      refusing a node that is older than the last release
 //	compress.go    how two nodes agree to compress a connection
 package link

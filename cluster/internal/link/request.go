@@ -53,8 +53,3 @@ func AskAll[Q, R any](ctx context.Context, p *Peers, nodes []string, kind string
 	wg.Wait()
 	return replies
 }
-
-// IsUnsupported reports whether a node does not know a request, because its build is older.
-func IsUnsupported(err error) bool {
-	return err != nil && transport.AsError(err).Code == api.CodeUnsupported
-}

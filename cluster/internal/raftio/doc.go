@@ -18,4 +18,6 @@
 //	large.go         large entries are in memory only while they are sent or applied
 //	failure.go       the errors of a store at which raft would panic
 //	fence.go         entries that were appended in another term than they were proposed in
+//	stable.go        raft's term and vote
+//	config.go        changes the settings of a running raft
 package raftio

@@ -3,7 +3,6 @@ package raftio
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -20,8 +19,7 @@ import (
 // pipeline, whose codec copies the data of each entry several times. Here the data is written
 // from the entry, and read into memory of its exact size.
 //
-// The leader opens a raft connection and sends entryStreamByte, and the follower repeats it. A
-// follower of the first release closes the connection, and then gets raft's pipeline.
+// The leader opens a raft connection and sends entryStreamByte, and the follower repeats it.
 //
 //	leader:   | frame with a streamRequest | data of its first entry | of its second | …
 //	follower: | frame with a streamAnswer |
@@ -264,9 +262,6 @@ func (t *streamingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.Ser
 	}
 	if err := beginEntryStream(conn); err != nil {
 		conn.Close()
-		if errors.Is(err, io.EOF) { // the follower knows no entry streams
-			return t.NetworkTransport.AppendEntriesPipeline(id, to)
-		}
 		return nil, err
 	}
 	s := &entryStream{

@@ -3,9 +3,6 @@ package raftio
 import (
 	"bufio"
 	"bytes"
-	"context"
-	"io"
-	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -47,28 +43,6 @@ func TestEntryStreamCarriesRequestsUntilOneFails(t *testing.T) {
 		synctest.Wait()
 		_, err = p.AppendEntries(sampleRequest(), new(raft.AppendEntriesResponse))
 		require.Error(t, err)
-	})
-}
-
-func TestFollowerOfTheFirstReleaseGetsRaftsPipeline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		layer := NewStreamLayer("b@b:1", nil)
-		old := raft.NewNetworkTransport(layer, 1, time.Second, io.Discard)
-		defer old.Close()
-		a := NewTransport(NewStreamLayer("a@a:1", func(context.Context, string, string) (net.Conn, error) {
-			near, far := net.Pipe()
-			layer.Deliver(far)
-			return near, nil
-		}), nil, testReadAhead, testkit.Logger())
-		defer a.Close()
-		p, err := a.AppendEntriesPipeline("b", old.LocalAddr())
-		require.NoError(t, err)
-		defer p.Close()
-		_, err = p.AppendEntries(sampleRequest(), new(raft.AppendEntriesResponse))
-		require.NoError(t, err)
-		rpc := <-old.Consumer()
-		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
-		require.True(t, (<-p.Consumer()).Response().Success)
 	})
 }
 

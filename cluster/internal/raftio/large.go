@@ -16,7 +16,8 @@ import (
 // thousands for the state machine. With entries of many megabytes, that would exhaust the memory. So the
 // log gives raft only a placeholder for a large entry, its head. The data is loaded at the two places
 // where an entry leaves raft: in the transport (loadingTransport), and in the state machine (Log.Load).
-// Smaller batches would slow down small messages, and not limit that queue.
+// Smaller batches would slow down small messages, and not limit that queue. Smaller entries add up in it too,
+// so a follower that applies more slowly than it stores gets heads for them as well (waitsLong).
 //
 // A follower's disk must write 16 MiB well within the heartbeat timeout. bbolt writes a large entry again with
 // each of the next few, so it does not suit large messages.
@@ -27,6 +28,9 @@ import (
 const (
 	// largeEntry is the size above which an entry is large. Messages of up to 1 MiB stay below it.
 	largeEntry = 3 << 19
+
+	// headWorth is the size from which a head is worth a second read. Raft queues about 8,000 entries at most.
+	headWorth = 1 << 10
 
 	headMagic = 0x46_48_44_31 // "FHD1"
 	headSize  = 8
@@ -148,16 +152,24 @@ func (l *Log) LargeBeyond(bytes int64) uint64 {
 	return 0
 }
 
+// waitsLong reports whether the entries that are applied before e, if they are of its size, exceed the cache.
+func (l *Log) waitsLong(e *raft.Log) bool {
+	if l.waiting == nil || e.Type != raft.LogCommand || len(e.Data) < headWorth {
+		return false
+	}
+	return int64(l.waiting(e.Index))*int64(len(e.Data)) > l.divide(int64(l.bytesMax))
+}
+
 // Load returns the whole entry for one that raft has read. It fails if the log no longer has it.
 func (l *Log) Load(e *raft.Log) (*raft.Log, error) {
 	if !isHead(e) {
 		return e, nil
 	}
-	// Use the data if it is still in memory. Otherwise, and if find knows no such entry, read the store.
+	// Use the data if it is still in memory. Otherwise, and if find knows no such entry, read the cache or the store.
 	x, _ := l.large.find(e.Index)
 	if data := x.data.Value(); data != nil {
 		x.entry.Data = unsafe.Slice(data, x.bytes)
-	} else if err := l.large.GetLog(e.Index, &x.entry); err != nil {
+	} else if err := l.logCache.GetLog(e.Index, &x.entry); err != nil {
 		return nil, fmt.Errorf("read entry %d: %w", e.Index, err)
 	}
 	if x.entry.Term != e.Term {

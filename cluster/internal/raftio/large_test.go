@@ -80,6 +80,29 @@ func TestLargeEntryIsReadOnlyWhenItIsNeeded(t *testing.T) {
 	require.ErrorIs(t, log.GetLog(2, new(raft.Log)), raft.ErrLogNotFound, "so raft sends a snapshot")
 }
 
+// Raft queues the committed entries for the state machine, however far behind that is.
+func TestEntriesThatWaitForAFollowerAreNotKeptInMemory(t *testing.T) {
+	const entries, size = 200, 512 << 10
+	log := NewLog(&copyingLog{LogStore: raft.NewInmemStore()}, LogOptions{
+		NeedsFollowers: func() bool { return false }, OnWrite: func(time.Duration) {},
+		Waiting: func(index uint64) uint64 { return index - 1 },
+	})
+	queued := make([]raft.Log, entries)
+	kept := 0
+	for i := range queued {
+		require.NoError(t, log.StoreLog(entryOf(uint64(i+1), 1, size)))
+		require.NoError(t, log.GetLog(uint64(i+1), &queued[i]))
+		kept += len(queued[i].Data)
+	}
+	require.Len(t, queued[0].Data, size, "the next entry is not read twice")
+	require.LessOrEqual(t, kept, appendEntriesBytesMax+size)
+	for i := range queued {
+		whole, err := log.Load(&queued[i])
+		require.NoError(t, err)
+		require.Equal(t, entryOf(uint64(i+1), 1, size), whole)
+	}
+}
+
 func TestPipelineSendsLargeEntriesOneAfterTheOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, stop := layers(t)

@@ -27,6 +27,10 @@ type LogOptions struct {
 	// NeedsFollowers reports whether this server leads, and cannot commit alone.
 	NeedsFollowers func() bool
 
+	// Waiting returns how many entries before an index a follower has not applied yet, and 0 on a leader.
+	// Default: 0.
+	Waiting func(index uint64) uint64
+
 	// OnFailure is called once, when the write of an entry has failed that raft counts as stored.
 	OnFailure func(error)
 
@@ -47,6 +51,8 @@ type Log struct {
 	large  *largeLog
 	leader *leaderLog
 	timed  *timedLog
+
+	waiting func(index uint64) uint64 // see LogOptions.Waiting; may be nil
 
 	scan  atomic.Pointer[configurationScan] // not nil while the scan is answered from memory
 	ended atomic.Bool                       // raft has read the log at its start
@@ -76,7 +82,7 @@ func NewLog(store raft.LogStore, o LogOptions) *Log {
 	if o.Divide != nil {
 		cache.divide = o.Divide
 	}
-	return &Log{logCache: cache, large: large, leader: leader, timed: timed}
+	return &Log{logCache: cache, large: large, leader: leader, timed: timed, waiting: o.Waiting}
 }
 
 // Guard wraps t in the transports that the log needs: raft gets a follower's answer only when the entries
@@ -158,14 +164,17 @@ func (t scanEnder) SetHeartbeatHandler(func(raft.RPC)) {
 
 // GetLog implements raft.LogStore. During raft's scan, it returns entries other than
 // configurations without data, and all except the last one without a term. Afterwards it returns
-// only the head of a large entry, see Load.
+// only the head of an entry that is large or waits long, see Load.
 func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	s := l.scan.Load()
 	switch {
 	case s == nil || index > s.last.Index: // not answered by the scan
 		x, large := l.large.find(index)
 		if !large {
-			return l.logCache.GetLog(index, out)
+			if err := l.logCache.GetLog(index, out); err != nil || !l.waitsLong(out) {
+				return err
+			}
+			x = Describe(out)
 		}
 		*out = x.head()
 	case s.configurations[index] != nil:

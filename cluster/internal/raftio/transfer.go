@@ -27,8 +27,7 @@ const (
 	// StallMax is how long a transfer may make no progress.
 	StallMax = 10 * time.Second
 
-	// A follower checks the whole state before it answers, and one of an older release also
-	// decodes it only then. The sender waits StallMax for every transferRestoredBytes,
+	// A follower checks the whole state before it answers. The sender waits StallMax for every transferRestoredBytes,
 	// which is enough for a busy machine: a follower that is too late loses all its work.
 	transferRestoredBytes = 8 << 20
 )

@@ -30,7 +30,7 @@ import (
 //  4. The leader makes the plan. The receiver keeps the files that it uses, and refuses if the new ones do
 //     not fit (bodySpaceRequest).
 //
-// A receiver of an older release does not know these requests, and gets whole files (BodyFilesRequest).
+// Index files are sent whole, unless the receiver has them (BodyFilesRequest).
 //
 // The receiver's disk may be full of messages that are gone, and only the snapshot tells it so. If it
 // refuses, but would have enough space afterwards, it gets the snapshot without the bodies of the entries
@@ -59,10 +59,6 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
 	theirs, err := p.prepare(bodySpaceRequest{Bodies: int64(bodies.Stored()), Index: p.at.index, Term: p.at.term}) // step 1, as Bytes is 0
-	// The receiver is of an older release, or keeps no files.
-	if link.IsUnsupported(err) {
-		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -160,9 +156,9 @@ type bodySpaceRequest struct {
 	Bytes uint64   // that must fit on its disk; 0: it keeps all files, and names them
 	Keep  []string `body:"required"` // files that the snapshot may need
 
-	Bodies int64 // bytes of all bodies of the snapshot; 0 from an earlier build
+	Bodies int64 // bytes of all bodies of the snapshot
 
-	Index, Term uint64   // of the snapshot, in the steps 1 and 4; 0 from an earlier build
+	Index, Term uint64   // of the snapshot, in the steps 1 and 4
 	Verified    []string // in step 4: the receiver's files that stay as they are
 }
 
@@ -252,9 +248,9 @@ type BodyFilesRequest struct {
 // BodyFilesReply answers a BodyFilesRequest or a bodySpaceRequest.
 type BodyFilesReply struct {
 	Names   []string
-	Through uint64 // see Options.NeedsThrough; 0 from an earlier build
+	Through uint64 // see Options.NeedsThrough
 
-	Verified []string // files that need not be read again (verified.go); none from an earlier build
+	Verified []string // files that need not be read again (verified.go)
 }
 
 // onBodyFiles handles a BodyFilesRequest.
@@ -267,8 +263,7 @@ func (v server) onBodyFiles(_ context.Context, from string, q BodyFilesRequest) 
 }
 
 // keep returns which of the files this node has, and keeps them for an incoming snapshot. It verifies only
-// index files. Files with bodies are named only by a leader of an older release, which would not wait while
-// they are read. The bodyChecker finds their damaged records later.
+// index files. The bodyChecker finds the damaged records of other files later.
 func (b *Files) keep(names []string) (has []string) {
 	for _, name := range names {
 		_, err := body.OpenSegment(b, name)

@@ -8,7 +8,6 @@ import (
 
 // Kinds of requests between nodes that this package handles.
 const (
-	RequestBody      = "body"      // BodyRequest -> BodyReply
 	RequestBodies    = "bodies"    // bodiesRequest -> bodiesReply
 	RequestBodySpace = "bodyroom"  // bodySpaceRequest -> BodyFilesReply
 	RequestBodyList  = "bodylist"  // bodyListRequest -> bodyListReply
@@ -30,7 +29,6 @@ type server struct {
 // for lack of disk space, it logs that to refusals.
 func Serve(peers *link.Peers, node string, refusals *transport.LimitedLog, find Find) {
 	v := server{node, refusals, find}
-	peers.Handle(RequestBody, link.Answer(v.onBody))
 	peers.Handle(RequestBodies, link.Answer(v.onBodies))
 	peers.Handle(RequestBodySpace, link.Answer(v.onBodySpace))
 	peers.Handle(RequestBodyList, link.Answer(v.onBodyList))

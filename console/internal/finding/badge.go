@@ -15,11 +15,8 @@ func (f Finding) Queue() string { return f.queue }
 // Badge returns a word or two for a queue with this finding, in the finding's colour. A state of the queue
 // with that colour comes first, because it names the cause.
 func (f Finding) Badge(q status.Queue) status.State {
-	if q.PublishersWait { // this harms other services, whatever the cause is
-		return status.PublishersWait
-	}
 	harm := f.Harm.Label()
-	if s := q.State(); s.Class == harm.Class {
+	if s := q.Shown(); s.Class == harm.Class {
 		return s
 	}
 	if f.Harm == Lost {

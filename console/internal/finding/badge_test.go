@@ -26,10 +26,9 @@ func TestAStateHasTheColourOfItsFinding(t *testing.T) {
 		{Blocked, status.Queue{QueueInfo: &client.QueueInfo{}, PublishersWait: true}},
 		{Lost, status.Queue{QueueInfo: &client.QueueInfo{Stopped: true}}},
 	} {
-		state := c.queue.State()
+		state := c.queue.Shown()
 		require.Equal(t, state, Finding{Harm: c.harm}.Badge(c.queue))
 		require.Equal(t, state.Class, c.harm.Label().Class, state.Text)
-		c.queue.PublishersWait = false // its finding is the first of its queue
 		for harm := range Notice + 1 {
 			require.Equal(t, harm.Label().Class, Finding{Harm: harm}.Badge(c.queue).Class, "%s, %s", state.Text, harm.Label().Text)
 		}

@@ -21,6 +21,9 @@ func OfCluster(c status.Cluster) (all []Finding) {
 	for _, w := range c.Warnings {
 		all = append(all, Finding{Harm: harmOf[health.SeverityOf(w)], Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: words.Name(w.Node), Link: clusterPage,
 			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
+		if w.Kind == health.WarningHistory {
+			all[len(all)-1].Link = historiesPage
+		}
 	}
 	problems := health.Cluster(c).Problems()
 	slices.SortStableFunc(problems, func(a, b health.Problem) int { return cmp.Compare(a.Node, b.Node) }) // shards first
@@ -31,7 +34,7 @@ func OfCluster(c status.Cluster) (all []Finding) {
 		title := visible.Lines(p.Title)
 		f := Finding{Harm: harmOf[p.Severity], Key: p.Kind + " " + p.Shard + p.ServerID, Title: strings.ToUpper(title[:1]) + title[1:],
 			Detail: visible.Lines(p.Detail), Remedy: p.Remedy, Remedies: p.Remedies, Command: cmp.Or(p.Command, remedy.Ferry("cluster status")), Link: clusterPage}
-		if what, ofShard := strings.CutPrefix(title, "shard "+p.Shard); ofShard {
+		if what := visible.Lines(p.OfShard); what != "" && c.Sharded() {
 			if !strings.HasPrefix(what, ":") {
 				what = ": each" + what
 			}
@@ -45,7 +48,7 @@ func OfCluster(c status.Cluster) (all []Finding) {
 
 var held = kind{api.ExplainHeld, "queues are held, so their publishers wait"}
 
-var slowedBadges = map[string]string{api.ExplainPaced: status.Paced.Text, api.ExplainReadyLimit: "trim waits"}
+var slowedBadges = map[string]string{api.ExplainPaced: string(health.Paced), api.ExplainReadyLimit: "trim waits"}
 
 // heldQueues returns the held and slowed queues that the user may see, with the names that pages give them.
 func heldQueues(c status.Cluster) (all []Finding) {
@@ -66,15 +69,6 @@ func heldQueues(c status.Cluster) (all []Finding) {
 		}
 	}
 	return all
-}
-
-// markHeld sets PublishersWait and Paced in the queues of a sample.
-func markHeld(s *Sample) {
-	for _, f := range heldQueues(s.Cluster) {
-		if q := status.Find(s.Queues, f.queue); q != nil {
-			q.PublishersWait, q.Paced = q.PublishersWait || f.Harm == Blocked, q.Paced || f.badge == status.Paced.Text
-		}
-	}
 }
 
 // OfShards returns the problems for the page of the shards.

@@ -42,7 +42,7 @@ func ofConsumers(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	return amongConsumers(conn.Consumers(ctx, "", client.MissingNodes(new([]client.MissingNode))), s)
 }
 
-// amongConsumers ends at an error, for example of an older node: the pages of the queues show it.
+// amongConsumers ends at an error: the pages of the queues show it.
 func amongConsumers(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all []Finding) {
 	read := 0
 	for c, err := range consumers {

@@ -11,6 +11,10 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+const historiesPage = "histories"
+
+var historyStopped = kind{"history stopped", "histories have missed messages"}
+
 // unaskedDrops returns the findings about messages that were dropped although no setting has asked for it.
 func unaskedDrops(s *Sample) (all []Finding) {
 	for _, d := range s.Drops {
@@ -24,6 +28,11 @@ func unaskedDrops(s *Sample) (all []Finding) {
 		f.Aside, f.Detail, f.Remedy = words.Last(max(ago, 0)), "No setting has asked for this: "+d.Reason.Text()+".", d.Reason.Remedy()
 		if _, isQueue := s.queue(d.Name); isQueue {
 			f.queue, f.Command = d.Name, remedy.Ferry("queue show", d.Name)
+		} else if source, isHistory := strings.CutSuffix(d.Name, api.HistorySuffix); isHistory && d.Reason == api.DropStopped {
+			f.kind, f.subject, f.Link, f.Command = historyStopped, s.title(source), historiesPage, remedy.Ferry("keep", source)
+			f.Title = "The history of " + f.subject + " has missed " + words.Plural(d.Messages, "message")
+			f.Detail = "Its owner lacked the right manage or consume on the source. Queues have got these messages, but no replay can."
+			f.Remedy = "Give the right back, or save the limits of the history as a user who has it."
 		}
 		all = append(all, f)
 	}
@@ -59,6 +68,8 @@ func unroutableAdvice(u status.Unroutable) (cause, advice string) {
 		return "Their routing key names no queue.", "Correct the queue's name in the sender, or create that queue."
 	case u.Missing:
 		return "It does not exist now.", "If a program still sends to it, create it, or correct the name in the sender."
+	case u.SNS:
+		return "They passed the filter of no subscription.", "If a queue should get them, compare its FilterPolicy with the sender's messages."
 	case u.Type == client.ExchangeFanout:
 		return "No binding led to a queue.", "Bind a queue to it." + alternate
 	case u.Type == client.ExchangeHeaders:

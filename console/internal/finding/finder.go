@@ -60,7 +60,9 @@ type Finder struct {
 // It sets Stuck, Looping, Stalled, Paced and PublishersWait in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
-	markHeld(s)
+	for i := range s.Queues {
+		s.Queues[i].NoteHeld(&s.Cluster.ClusterInfo)
+	}
 	f.redeliveries = f.redeliveries.next(s)
 	consumers := markStuck(s, f.consumers.run(func() []Finding { return ofConsumers(ctx, conn, s) }))
 	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), consumers, unaskedDrops(s), unroutableMessages(s),

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -33,13 +34,13 @@ const (
 // harms has the colours of findings and of their badges in the flow. A harm has the colour of the state that causes it.
 var harms = [...]status.State{
 	Critical: {Text: "critical", Class: status.Urgent},
-	Lost:     {Text: "lost", Class: status.Stopped.Class},
-	Blocked:  {Text: "blocked", Class: status.PublishersWait.Class},
-	Dead:     {Text: "dead", Class: status.HasLetters.Class},
+	Lost:     {Text: "lost", Class: status.OfQueue(health.Stopped).Class},
+	Blocked:  {Text: "blocked", Class: status.OfQueue(health.PublishersWait).Class},
+	Dead:     {Text: "dead", Class: status.OfQueue(health.HasLetters).Class},
 	Full:     {Text: "full", Class: status.Blocked},
 	Degraded: {Text: "degraded", Class: status.Blocked},
-	Stuck:    {Text: "stuck", Class: status.Stuck.Class},
-	Stalled:  status.Stalled,
+	Stuck:    {Text: "stuck", Class: status.OfQueue(health.Stuck).Class},
+	Stalled:  status.OfQueue(health.Stalled),
 	Notice:   {Text: "notice", Class: status.Notice},
 }
 

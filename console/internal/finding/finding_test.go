@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -38,6 +39,7 @@ func find(t *testing.T, f *Finder, last, s *Sample) []Finding {
 		}
 		f.Note(q.QueueInfo, before.QueueInfo, s.At)
 	}
+	f.schedules.due = time.Now().Add(time.Hour) // there is no cluster to list them
 	return Rank(f.Find(t.Context(), nil, s))
 }
 
@@ -169,7 +171,7 @@ func TestQueueThatNeedsSomebodyDoesNotWork(t *testing.T) {
 	s := sampleOf(start, client.QueueInfo{Name: "a", Leased: 1, Consumers: 1}, client.QueueInfo{Name: "b", Leased: 1, Consumers: 1},
 		client.QueueInfo{Name: "c", Consumers: 1}, client.QueueInfo{Name: "d", Stopped: true})
 	require.Equal(t, []Finding{{queue: "a"}}, markStuck(s, []Finding{{queue: "a"}, {queue: "c"}, {queue: "deleted"}}))
-	for i, want := range []status.State{status.Stuck, status.Works, status.Empty, status.Stopped} {
+	for i, want := range []health.QueueState{health.Stuck, health.Works, health.Empty, health.Stopped} {
 		require.Equal(t, want, s.Queues[i].State())
 	}
 }
@@ -289,9 +291,9 @@ func TestHalfOpenBreakerIsNoStandstillAndHidesNone(t *testing.T) {
 	b := client.BreakerInfo{State: client.BreakerHalfOpen}
 	s := sampleOf(start, client.QueueInfo{Name: "a", Breaker: b}, client.QueueInfo{Name: "b", Breaker: b, Retrying: 1, Consumers: 1},
 		client.QueueInfo{Name: "c", Breaker: b, Ready: 1})
-	for i, want := range []status.State{status.Empty, status.HalfOpen, status.NoConsumer} {
+	for i, want := range []health.QueueState{health.Empty, health.HalfOpen, health.NoConsumer} {
 		require.Equal(t, want, s.Queues[i].State())
-		require.Equal(t, want == status.NoConsumer, stands(s.Queues[i]), want)
+		require.Equal(t, want == health.NoConsumer, stands(s.Queues[i]), want)
 	}
 }
 
@@ -331,7 +333,7 @@ func TestAHeldQueueComesBeforeItsCauseAndMarksTheFlow(t *testing.T) {
 	require.Equal(t, "“reports” in vhost “shop” is held, so its publishers wait", all[0].Title)
 	require.Equal(t, remedies, all[0].Remedies)
 	require.Equal(t, s.Queues[0].Name, all[0].Queue())
-	require.Equal(t, status.PublishersWait, all[0].Badge(s.Queues[0]))
+	require.Equal(t, status.OfQueue(health.PublishersWait), all[0].Badge(s.Queues[0]))
 	require.Contains(t, all[1].Title, "A queue that you may not see is held")
 	require.Equal(t, "no consumer", all[2].Aside)
 }
@@ -346,5 +348,5 @@ func TestSlowedQueuesHaveOneFindingForEachCause(t *testing.T) {
 	require.Equal(t, "Queue “a” and 999 others are paced, because failed and unacked messages fill the memory", all[0].Title)
 	require.Equal(t, "The length limit of queue “b” waits, because dead letters fill the memory", all[1].Title)
 	require.Equal(t, "paced", all[0].Badge(s.Queues[0]).Text)
-	require.Equal(t, status.Paced, s.Queues[0].State())
+	require.Equal(t, health.Paced, s.Queues[0].State())
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -56,7 +57,7 @@ func (f *Finding) adviseOn(q status.Queue, l api.QueueLimit) {
 
 // slowness returns the finding about a queue that delivers, but too slowly.
 func slowness(q status.Queue, s *Sample) []Finding {
-	failing := q.Retrying > q.Ready && (q.State() == status.Works || q.State() == status.Paced)
+	failing := q.Retrying > q.Ready && (q.State() == health.Works || q.State() == health.Paced)
 	switch {
 	case (q.Out > 0 || failing) && q.In > q.Left && q.Backlog()-q.Scheduled >= growthMin &&
 		s.Grown(q.Name) >= min(max(growthSeconds*q.Left, growthMin), growthMax):

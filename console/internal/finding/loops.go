@@ -57,11 +57,13 @@ func requeueLoops(ctx context.Context, conn *client.Conn, s *Sample, r redeliver
 // requeueLoop marks a queue, and returns its finding.
 func requeueLoop(q *status.Queue, r client.Reasoned) Finding {
 	q.Looping = true
-	what, rest, _ := strings.Cut(visible.Lines(r.Text), "\n  ")
-	advice, command, _ := strings.Cut(rest, "\n  ferry ")
+	what, _, _ := strings.Cut(visible.Lines(r.Text), "\n") // the first line of a reason is its summary
 	f := about(*q, Stuck, looping, q.Backlog())
 	f.Title = q.Title() + " has a requeue loop"
 	f.Detail = "Its " + what + ". The trace of the message " + visible.Lines(r.Name) + " shows the consumers and their errors."
-	f.Remedy, f.Command = advice, remedy.Ferry(command) // the cluster has quoted its words
+	f.Remedy, f.Command = visible.Lines(r.Remedy.Text), remedy.Line(visible.Lines(r.Remedy.Command))
+	if r.Remedy.Command == "" { // an older node has it only in the text
+		f.Remedy, f.Command = "This command prints the remedy:", remedy.Ferry("explain", q.Name)
+	}
 	return f
 }

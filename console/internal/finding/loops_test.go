@@ -6,16 +6,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestLoopFindingHasTheCommandOfTheCluster(t *testing.T) {
 	const command = `ferry policy set protect '^pay\.' '{"retry":"exponential"}' --operator`
 	q := &sampleOf(start, client.QueueInfo{Name: "pay", Ready: 1}).Queues[0]
-	f := requeueLoop(q, client.Reasoned{Text: "messages loop\n  Add backoff:\n  " + command})
+	f := requeueLoop(q, client.Reasoned{Text: "messages loop\nin any words", Remedy: api.Remedy{Text: "Add backoff:", Command: command}})
+	require.Contains(t, f.Detail, "Its messages loop. The trace")
 	require.Equal(t, "Add backoff:", f.Remedy)
 	require.Equal(t, command, f.Command.String())
-	require.Equal(t, status.Looping, q.State(), "also between two crashes of its only consumer")
+	require.Equal(t, health.Looping, q.State(), "also between two crashes of its only consumer")
+	require.Equal(t, "ferry explain pay", requeueLoop(q, client.Reasoned{Text: "of an older node"}).Command.String())
 }
 
 func TestOnlyRecentRedeliveriesAreAskedAbout(t *testing.T) {

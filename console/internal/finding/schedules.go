@@ -18,9 +18,6 @@ var (
 // failingSchedules returns the schedules that should publish, and do not. It ends at an error: the page
 // of the schedules shows it.
 func failingSchedules(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
-	if !s.Cluster.HasVersion3() {
-		return nil
-	}
 	for i, err := range conn.Schedules().List(ctx, client.ScheduleFilter{Failing: true}, client.Stale(), client.MissingShards(new([]string))) {
 		if err != nil {
 			break

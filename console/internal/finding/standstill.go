@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -17,21 +18,21 @@ import (
 // cause is a reason of `ferry explain` for which the console has advice.
 type cause struct {
 	reason  string
-	state   status.State // of a queue whose counts show the cause
+	state   health.QueueState // of a queue whose counts show the cause
 	plural  string
 	advice  string
 	command string // takes the name of the queue
 }
 
 var causes = []cause{
-	{api.ExplainPaused, status.Paused, "queues are paused", "Resume the queue, if the reason for the pause is gone.", "queue resume"},
-	{api.ExplainNoConsumer, status.NoConsumer, "queues have no consumer",
+	{api.ExplainPaused, health.Paused, "queues are paused", "Resume the queue, if the reason for the pause is gone.", "queue resume"},
+	{api.ExplainNoConsumer, health.NoConsumer, "queues have no consumer",
 		"Start the program that handles these messages. This command shows them, and changes nothing.", "message browse"},
-	{api.ExplainBreakerOpen, status.BreakerOpen, "queues have an open breaker",
+	{api.ExplainBreakerOpen, health.BreakerOpen, "queues have an open breaker",
 		"Repair what the handlers need. The breaker tests it by itself, unless an operator has opened it.", "breaker show"},
-	{api.ExplainGroupsParked, status.GroupsParked, "queues have parked groups",
+	{api.ExplainGroupsParked, health.GroupsParked, "queues have parked groups",
 		"Remove the cause, and resume the group. It goes on without its failed message, which is a dead letter.", "explain"},
-	{api.ExplainParked, status.State{Text: "dead-letter queue full"}, "queues have a full dead-letter queue",
+	{api.ExplainParked, "dead-letter queue full", "queues have a full dead-letter queue",
 		"Redrive dead letters, or raise --dlq-max-messages or --dlq-max-bytes of the queue.", "queue show"},
 }
 
@@ -81,13 +82,13 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 // counts as working, unless its counts show a cause. A half-open breaker is none: it may only wait for a message.
 func stands(q status.Queue) bool {
 	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
-	needsNoConsumer := q.IsDeadLetters() || q.State() == status.HasLetters || (q.IsDelayQueue() && q.Parked == 0 && !q.Paused)
+	needsNoConsumer := q.IsDeadLetters() || q.Obstacle() == health.HasLetters || (q.IsDelayQueue() && q.Parked == 0 && !q.Paused)
 	return !needsNoConsumer && ((q.Ready+q.Parked > 0 && still) || q.GroupsParked > 0 || q.Breaker.State == client.BreakerOpen)
 }
 
 // causesInCounts returns the cause that the counts of a queue show, or none.
 func causesInCounts(q status.Queue) []cause {
-	if i := slices.IndexFunc(causes, func(c cause) bool { return c.state == q.State() }); i >= 0 {
+	if i := slices.IndexFunc(causes, func(c cause) bool { return c.state == q.Obstacle() }); i >= 0 {
 		return causes[i : i+1]
 	}
 	return nil
@@ -99,7 +100,7 @@ func standstill(q status.Queue, c cause, detail string) Finding {
 	if q.Out > 0 {
 		f.Title = "A part of " + q.Title() + " is stalled"
 	}
-	f.Aside, f.Detail, f.Remedy, f.Command = c.state.Text, detail, c.advice, remedy.Ferry(c.command, q.Name)
+	f.Aside, f.Detail, f.Remedy, f.Command = string(c.state), detail, c.advice, remedy.Ferry(c.command, q.Name)
 	if c.reason == api.ExplainNoConsumer && q.MayBeDelayQueue() {
 		f.Remedy = "A delay queue needs no consumer: one would run its jobs early. Is this a work queue? " + f.Remedy
 	}
@@ -139,7 +140,7 @@ func unexplained(q status.Queue, mayLook bool) (all []Finding) {
 		if !mayLook {
 			c.advice, c.command = noLook, "explain"
 		}
-		all = append(all, standstill(q, c, "Its state: "+c.state.Text+"."))
+		all = append(all, standstill(q, c, "Its state: "+string(c.state)+"."))
 	}
 	return all
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/finding"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -273,7 +274,7 @@ func (d *drawing) hub(b *Box, n *node) {
 		if x.Stopped || x.Refused != "" {
 			b.mark(status.State{Text: "cannot publish", Class: finding.Lost.Label().Class})
 		} else if x.Paused {
-			b.mark(status.Paused)
+			b.mark(status.OfQueue(health.Paused))
 		}
 	default:
 		if _, standard := api.StandardExchange(n.name); standard && n.dropped == nil {

@@ -68,9 +68,8 @@ type receipt struct {
 
 func (s *Scene) receipts() (all []receipt) {
 	for _, c := range s.Consumers {
-		who := cmp.Or(c.Service, client.Service{Name: c.Name}) // the latter is from an older node
-		if c.Node != "" && who != (client.Service{}) {
-			all = append(all, receipt{queue: c.Queue, service: who, connection: cmp.Or(c.Connection, c.Addr, c.Node)})
+		if c.Node != "" && c.Service != (client.Service{}) {
+			all = append(all, receipt{queue: c.Queue, service: c.Service, connection: cmp.Or(c.Connection, c.Addr, c.Node)})
 		}
 	}
 	for _, u := range s.Uses {

@@ -74,6 +74,7 @@ type Form struct {
 	Title    string
 	Text     string   // describes the action
 	Loss     string   // names the data that it destroys
+	Result   string   // that it would have with the input so far
 	Items    []string // that it concerns
 	Sections []Section
 	Hidden   url.Values

@@ -40,6 +40,13 @@ func (in *Input) Exact(name string) string {
 // Text returns a value without the spaces around it.
 func (in *Input) Text(name string) string { return strings.TrimSpace(in.Exact(name)) }
 
+// Default gives an empty field a value, as if the user had typed it.
+func (in *Input) Default(name, value string) {
+	if in.Text(name) == "" {
+		in.values.Set(name, value)
+	}
+}
+
 // On reports whether a Switch is on.
 func (in *Input) On(name string) bool { return in.Text(name) == On }
 

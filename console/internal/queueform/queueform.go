@@ -13,22 +13,23 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 )
 
 // EmptyText stands for the default exchange and the empty key, because an empty field means none.
 const EmptyText = `""`
 
 // AddForQueue adds the fields of a new queue.
-func AddForQueue(f *form.Form) *form.Form { return add(f, &client.QueueInfo{}, settings.Queues) }
+func AddForQueue(f *form.Form) *form.Form { return add(f, &client.QueueInfo{}, settingtable.Queues) }
 
 // AddForSubscription adds the fields of a new subscription, which has the durability of its topic.
 func AddForSubscription(f *form.Form) *form.Form {
-	return add(f, &client.QueueInfo{Topic: "any"}, settings.NewSubscriptions)
+	return add(f, &client.QueueInfo{Topic: "any"}, settingtable.NewSubscriptions)
 }
 
 // AddForTopic adds the fields of a new topic.
 func AddForTopic(f *form.Form) *form.Form {
-	for _, s := range settings.For(settings.Topics) {
+	for _, s := range settings.For(settingtable.Topics) {
 		f.Add(field(s, &client.QueueInfo{}))
 	}
 	return f
@@ -37,18 +38,18 @@ func AddForTopic(f *form.Form) *form.Form {
 // AddToChange adds the fields of an existing queue or subscription, with its values.
 func AddToChange(f *form.Form, q *client.QueueInfo) *form.Form {
 	if q.Topic != "" {
-		return add(f, q, settings.Subscriptions).Editing()
+		return add(f, q, settingtable.Subscriptions).Editing()
 	}
-	return add(f, q, settings.Queues).Editing()
+	return add(f, q, settingtable.Queues).Editing()
 }
 
 // add adds the fields for q, which has no name if it is new. All but the common ones are folded.
-func add(f *form.Form, q *client.QueueInfo, scope settings.Scope) *form.Form {
-	for _, group := range settings.Groups {
+func add(f *form.Form, q *client.QueueInfo, scope settingtable.Scope) *form.Form {
+	for _, group := range settingtable.Groups {
 		for _, s := range settings.For(scope) {
 			switch {
 			case s.Group != group, s == settings.Durability && (q.Name != "" || q.Topic != ""):
-			case group == settings.Common:
+			case group == settingtable.Common:
 				f.Add(field(s, q))
 			default:
 				f.Fold(string(group), field(s, q))
@@ -67,9 +68,9 @@ func field(s *settings.Setting, q *client.QueueInfo) form.Field {
 		x.Value = cmp.Or(s.Format(v), EmptyText)
 	}
 	switch s.Kind {
-	case settings.Switch:
+	case settingtable.Switch:
 		x.Kind = form.Switch
-	case settings.Word:
+	case settingtable.Word:
 		x.Kind, x.Value, x.Choices = form.Choice, s.Format(v), form.Options(s.Words...)
 		if !slices.Contains(s.Words, x.Value) { // of a newer cluster
 			x.Choices = append(x.Choices, form.Options(x.Value)...)
@@ -118,7 +119,7 @@ func parse(s *settings.Setting, text string) (any, error) {
 		return s.DefaultValue(), nil
 	case text == EmptyText && s.IsText():
 		return "", nil
-	case s.Kind == settings.Name:
+	case s.Kind == settingtable.Name:
 		return text, client.CheckName(text)
 	}
 	return s.Parse(text)

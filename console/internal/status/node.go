@@ -14,7 +14,7 @@ type Node struct {
 	Addr           string // for clients
 	Build          string
 	Health         State
-	Usage          client.NodeUsage // zero if it has not answered, or runs an older build
+	Usage          client.NodeUsage // zero if it has not answered
 
 	// In a cluster without shards:
 	Role   string

@@ -21,6 +21,7 @@ type Unroutable struct {
 	Page    string       // of the exchange or topic, relative to the console; "" if it has none
 
 	Type    client.ExchangeType // direct if it is no exchange, or was not read
+	SNS     bool                // it is a topic of SNS, and the messages have passed no filter
 	Missing bool                // no exchange or topic has this name
 	Checked bool                // the console knows enough to see a repair
 }
@@ -29,7 +30,7 @@ type Unroutable struct {
 func (u Unroutable) Ends() string {
 	const late = "15 minutes after the last such message."
 	switch {
-	case u.Missing:
+	case u.Missing, u.SNS:
 		return "This notice ends " + late
 	case u.Checked:
 		return "This notice ends when a binding to a queue matches them, or " + late
@@ -39,7 +40,7 @@ func (u Unroutable) Ends() string {
 
 // IgnoresKeys reports whether the routing keys have no effect in its exchange.
 func (u Unroutable) IgnoresKeys() bool {
-	return u.Type == client.ExchangeFanout || u.Type == client.ExchangeHeaders
+	return u.SNS || u.Type == client.ExchangeFanout || u.Type == client.ExchangeHeaders
 }
 
 // DefaultExchange routes a message to the queue that its key names.

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // startCluster starts three nodes, and a client.
@@ -127,7 +128,7 @@ func changeLeader(t *testing.T, c *nodes.Cluster, conn *client.Conn) {
 	t.Helper()
 	before, _, err := c.Leader(t.Context(), conn)
 	require.NoError(t, err)
-	if err := conn.TransferLeader(t.Context(), ""); !errors.Is(err, client.ErrUnknownOutcome) {
+	if err := conn.TransferShardLeader(t.Context(), api.MainShard, ""); !errors.Is(err, client.ErrUnknownOutcome) {
 		require.NoError(t, err)
 	}
 	require.Eventually(t, func() bool {

@@ -29,7 +29,8 @@ tests:
       - {series: 'ferry_server_memory_limit_bytes{job="ferry",instance="n1"}', values: '1e9x960'}
       - {series: 'ferry_queue_messages{job="ferry",instance="n1",group="0",queue="orders"}', values: '500x960'}
       - {series: 'ferry_queue_messages_ready{job="ferry",instance="n1",group="0",queue="orders"}', values: '400x960'}
-      - {series: 'ferry_queue_limit_messages{job="ferry",instance="n1",group="0",queue="orders"}', values: '1000x960'}
+      - {series: 'ferry_queue_limit{job="ferry",instance="n1",group="0",queue="orders",limit="max-messages",overflow="reject"}', values: '1000x960'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n1",group="0",queue="orders",limit="max-messages",overflow="reject"}', values: '500x960'}
       - {series: 'ferry_queue_consumers{job="ferry",instance="n1",group="0",queue="orders"}', values: '2x960'}
       - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n1",group="0",queue="orders"}', values: '3x960'}
       - {series: 'ferry_queue_breaker_open{job="ferry",instance="n1",group="0",queue="orders"}', values: '0x960'}
@@ -45,6 +46,7 @@ tests:
     input_series:
       - {series: 'ferry_cluster_term{job="one",instance="n1",group="0"}', values: '1x20'}
       - {series: 'ferry_cluster_leader{job="one",instance="n1",group="0"}', values: '1x20'}
+      - {series: 'ferry_cluster_voters{job="one",instance="n1",group="0"}', values: '1x20'}
       - {series: 'ferry_cluster_failure_tolerance{job="one",instance="n1",group="0"}', values: '0x20'}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 4m, exp_samples: [{labels: '{}', value: 0}]}
@@ -296,9 +298,11 @@ tests:
       - {series: 'ferry_queue_breaker_open{job="ferry",instance="n2",group="0",queue="pay"}', values: '1x60'}
       - {series: 'ferry_queue_messages_ready{job="ferry",instance="n2",group="0",queue="pay"}', values: '900x60'}
       - {series: 'ferry_queue_messages{job="ferry",instance="n2",group="0",queue="pay"}', values: '900x60'}
-      - {series: 'ferry_queue_limit_messages{job="ferry",instance="n2",group="0",queue="pay"}', values: '1000x60'}
+      - {series: 'ferry_queue_limit{job="ferry",instance="n2",group="0",queue="pay",limit="max-messages",overflow="reject"}', values: '1000x60'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n2",group="0",queue="pay",limit="max-messages",overflow="reject"}', values: '900x60'}
       - {series: 'ferry_queue_bytes{job="ferry",instance="n2",group="0",queue="pay"}', values: '95x60'}
-      - {series: 'ferry_queue_limit_bytes{job="ferry",instance="n2",group="0",queue="pay"}', values: '1000x60'}
+      - {series: 'ferry_queue_limit{job="ferry",instance="n2",group="0",queue="pay",limit="max-bytes",overflow="reject"}', values: '1000x60'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n2",group="0",queue="pay",limit="max-bytes",overflow="reject"}', values: '95x60'}
       - {series: 'ferry_queue_missed_messages_total{job="ferry",instance="n2",group="0",queue="audit"}', values: '0x10 5x50'}
     alert_rule_test:
       - eval_time: 6m

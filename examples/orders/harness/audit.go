@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/examples/orders"
 )
 
@@ -18,6 +19,8 @@ type report struct {
 	charged, refunded, sold int64          // cents
 	stock                   []string
 	events                  int
+	rewarded                int
+	replay                  *client.ReplayInfo // as in books
 	calls                   calls
 	errors                  []string
 }
@@ -51,6 +54,7 @@ func (b *books) audit() report {
 	b.checkMoney(&r)
 	b.checkStock(&r)
 	b.checkEvents(&r, ends)
+	b.checkRewards(&r)
 	return r
 }
 
@@ -329,6 +333,27 @@ func (b *books) checkEvents(r *report, ends map[int]string) {
 	}
 }
 
+// checkRewards checks that the service loyalty, if it was started, got every accepted order once.
+func (b *books) checkRewards(r *report) {
+	r.rewarded, r.replay = len(b.rewards), b.replay
+	got := map[orders.Order]int{}
+	for _, e := range b.rewards {
+		got[e.Order]++
+	}
+	for _, e := range b.ledger {
+		if b.replay == nil || e.Step != orders.Created {
+			continue
+		}
+		if n := got[e.Order]; n != 1 {
+			r.errorf("order %d reached loyalty %d times", e.ID, n)
+		}
+		delete(got, e.Order)
+	}
+	for o := range got {
+		r.errorf("loyalty got an order that was not accepted: %+v", o)
+	}
+}
+
 // errorsShown bounds the errors that are printed.
 const errorsShown = 20
 
@@ -345,6 +370,9 @@ func (r report) print(out io.Writer) {
 	fmt.Fprintf(out, "providers  %d charges, %d refunds, %d mails and %d notifications (at most once) for %d events\n",
 		len(c.done["charge"]), len(c.done["refund"]), len(c.done["mail"]), len(c.done["push"]), r.events)
 	fmt.Fprintf(out, "           %d repeated calls, done once; refused while e-mail was down: %d\n", c.repeated, c.refused)
+	if r.replay != nil {
+		fmt.Fprintf(out, "loyalty    %d orders, of which %d were replayed\n", r.rewarded, r.replay.Published)
+	}
 	for _, text := range r.errors[:min(len(r.errors), errorsShown)] {
 		fmt.Fprintf(out, "error: %s\n", text)
 	}

@@ -18,7 +18,7 @@ import (
 func consistent() *books {
 	b := &books{
 		placed: map[int]placement{}, stock: map[string]int{}, cards: map[string][]orders.StockCard{}, calls: newCalls(),
-		kills: map[string]int{},
+		kills: map[string]int{}, replay: &client.ReplayInfo{Published: 3},
 	}
 	for _, item := range []string{"lamp", "rug", scarce} {
 		b.stock[item] = 10
@@ -62,6 +62,7 @@ func (b *books) finish(id int, end, reason string) {
 		switch step {
 		case orders.Created:
 			notify("order.created")
+			b.rewards = append(b.rewards, orders.Entry{Step: orders.Rewarded, Order: o})
 		case orders.Paid:
 			o.Charge = call("charge", "")
 		case orders.Refunded:
@@ -90,6 +91,7 @@ func TestAuditOfConsistentBooks(t *testing.T) {
 	var out bytes.Buffer
 	r.print(&out)
 	require.Contains(t, out.String(), "lamp 10 = 7 + 3")
+	require.Contains(t, out.String(), "4 orders, of which 3 were replayed")
 	require.Contains(t, out.String(), "\norders: placed=7 shipped=2 dead=5 conserved=yes ok\n")
 }
 
@@ -165,6 +167,9 @@ func TestAuditFindsErrors(t *testing.T) {
 				b.ledger = append(b.ledger, orders.Entry{Step: orders.Paid, Failures: 1})
 			}
 		}},
+		{"an order that the new service lacks", "order 1 reached loyalty 0 times", func(b *books) { b.rewards = b.rewards[1:] }},
+		{"an order both replayed and live", "order 2 reached loyalty 2 times", func(b *books) { b.rewards = append(b.rewards, b.rewards[1]) }},
+		{"a replayed order that has changed", "loyalty got an order that was not accepted", func(b *books) { b.rewards[0].Cents++ }},
 		{"an unreadable message", "message 0-1-0", func(b *books) { b.errors = []string{"message 0-1-0: damaged"} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -180,6 +185,8 @@ func TestAuditFindsErrors(t *testing.T) {
 	b := consistent()
 	clear(b.calls.done["push"])
 	require.Empty(t, b.audit().errors, "notifications may be lost")
+	b.rewards, b.replay = nil, nil
+	require.Empty(t, b.audit().errors, "the new service need not be started")
 }
 
 // repaired returns the books of a live shop whose user has edited and redriven the poison order 7. It is shipped

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -22,6 +23,9 @@ type books struct {
 	kills  map[string]int // of the consumers' processes, by queue
 	errors []string       // messages that could not be read
 	live   bool           // a user may have edited and redriven dead letters
+
+	rewards []orders.Entry     // the ledger has them in no fixed place among the steps of an order
+	replay  *client.ReplayInfo // into the queue of the service loyalty; nil if that was not started
 }
 
 type deadLetter struct {
@@ -42,7 +46,18 @@ func (s *shop) readBooks(ctx context.Context) (*books, error) {
 		return nil, err
 	}
 	for _, m := range ledger {
-		b.ledger = append(b.ledger, read[orders.Entry](b, m))
+		if e := read[orders.Entry](b, m); e.Step == orders.Rewarded {
+			b.rewards = append(b.rewards, e)
+		} else {
+			b.ledger = append(b.ledger, e)
+		}
+	}
+	if s.hasLoyalty {
+		q, err := s.conn.Queue(ctx, orders.Loyalty)
+		if err != nil {
+			return nil, err
+		}
+		b.replay = cmp.Or(q.Replay, &client.ReplayInfo{})
 	}
 	for item := range b.stock {
 		err := browse(ctx, s.conn, orders.StockOf(item), func(m client.BrowsedMessage) {

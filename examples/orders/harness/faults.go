@@ -26,7 +26,9 @@ var allFaults = []fault{
 	{percent: 35, inject: (*shop).killLeader},
 	{percent: 53, inject: killService("payment-1")},
 	{percent: 70, inject: killService("inventory-1")},
+	{percent: 78, inject: (*shop).startLoyalty},
 	{percent: 82, inject: (*shop).killLeader},
+	{percent: 90, inject: killService(loyaltyProcess)},
 }
 
 func (s *shop) injectFaults(ctx context.Context) error {
@@ -107,6 +109,15 @@ func killService(name string) func(*shop, context.Context) error {
 		}
 		return s.services.start(name)
 	}
+}
+
+const loyaltyProcess = orders.Loyalty + "-1"
+
+// startLoyalty adds the service that must get all orders so far.
+func (s *shop) startLoyalty(context.Context) error {
+	s.hasLoyalty = true
+	s.say("the new service loyalty starts, and gets all orders so far")
+	return s.services.start(loyaltyProcess)
 }
 
 // breakMail stops the e-mail provider until the circuit breaker has opened, and

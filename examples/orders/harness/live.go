@@ -32,6 +32,7 @@ const menu = `Type a letter and Enter:
   e  the e-mail provider goes down, or returns
   p  an order is poison
   l  the leader is killed
+  n  a new service gets all orders so far
 `
 
 const repairHint = `         To repair it, open checkout.dlq there, and press Edit on the letter of order %d, whose body begins like this one.
@@ -188,6 +189,13 @@ func (l *live) cause(ctx context.Context, line string) error {
 		l.poison++
 	case "l":
 		return l.takeLeaderDown(ctx)
+	case "n":
+		if !l.hasLoyalty {
+			if err := l.startLoyalty(ctx); err != nil {
+				return err
+			}
+		}
+		l.say("see the replay into loyalty at %s", l.page("queues/"+orders.Loyalty))
 	default:
 		l.screen.print(menu)
 	}

@@ -126,7 +126,11 @@ func TestLiveShopPassesItsAuditWithCtrlCDuringAllIncidents(t *testing.T) {
 	s.shows(flow, "accounting")
 	s.press("what?\n", "Type a letter")
 	s.press("p\n", `order \d+ is poison`)
+	s.shows(s.press("n\nn\n", `replay into loyalty at (http\S+)`), "loyalty")
+	s.press("", "replay into loyalty")
+	require.Len(t, s.processes(), 1+3+10)
 	s.press("l\nl\n", "is still down")
-	require.Equal(t, "1", s.press(ctrlC, passed))
+	s.press(ctrlC, `^loyalty +[1-9]\d* orders, of which [1-9]\d* were replayed`)
+	require.Equal(t, "1", s.press("", passed))
 	s.ends(0)
 }

@@ -43,6 +43,7 @@ type shop struct {
 	services   *services
 	customers  *customers
 	accounting accounting
+	hasLoyalty bool // that service was started
 	began      time.Time
 	screen     screen
 }
@@ -105,6 +106,9 @@ func (s *shop) open(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	if err := orders.Declare(ctx, s.conn, s.paymentRate); err != nil {
+		return err
+	}
+	if err := orders.KeepEvents(ctx, s.conn); err != nil {
 		return err
 	}
 	if s.user != nil {
@@ -172,7 +176,8 @@ func (s *shop) work(ctx context.Context) error {
 				return false
 			}
 		}
-		return true
+		late := all[orders.Loyalty]
+		return !s.hasLoyalty || (late.Replay != nil && late.Replay.State != client.ReplayRunning && messages(late) == 0)
 	}); err != nil {
 		return err
 	}

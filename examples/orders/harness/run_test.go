@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/examples/orders"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
@@ -23,7 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A short run with real nodes and services, a failing provider and a killed leader.
+// A short run with real nodes and services, a failing provider, a new service and a killed leader.
 func TestRun(t *testing.T) {
 	ferry, err := nodes.Build(t.TempDir())
 	require.NoError(t, err)
@@ -34,6 +36,7 @@ func TestRun(t *testing.T) {
 		ferry: ferry, seed: 1, count: 120, length: 2 * time.Second, out: &out, replicas: 1, paymentRate: 100,
 		faults: []fault{
 			{percent: 15, inject: (*shop).breakMail, parallel: true},
+			{percent: 40, inject: startLoyaltyAfterAnOrder},
 			{percent: 50, inject: (*shop).killLeader},
 		},
 		nodeDown: 500 * time.Millisecond, mailDown: 200 * time.Millisecond, closeByHand: true,
@@ -45,4 +48,12 @@ func TestRun(t *testing.T) {
 	require.Equal(t, r.placed, r.shipped+r.dead)
 	require.Positive(t, r.dead)
 	require.Positive(t, r.calls.refused)
+	require.Positive(t, r.replay.Published)
+}
+
+func startLoyaltyAfterAnOrder(s *shop, ctx context.Context) error {
+	if err := s.await(ctx, "an accepted order", func(all map[string]client.QueueInfo) bool { return all[orders.Checkout].Acked > 0 }); err != nil {
+		return err
+	}
+	return s.startLoyalty(ctx)
 }

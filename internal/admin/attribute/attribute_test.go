@@ -26,5 +26,5 @@ func TestEveryFieldOfAMessageHasOneRow(t *testing.T) {
 			unset = append(unset, f.Name)
 		}
 	}
-	require.Equal(t, []string{"Body", "Header", "Envelope", "Origin", "ReplyQueue"}, unset)
+	require.Equal(t, []string{"Body", "Header", "Envelope", "Origin", "ReplyQueue", "ReplayOf"}, unset)
 }

@@ -1,5 +1,6 @@
-// Package health finds the problems of a cluster's nodes and shards in its status, each with a remedy.
-// The command line and the console only show them.
+// Package health finds the problems of a cluster's nodes and shards in its status, each with a remedy. It also
+// has the rules for the state of a queue (queue.go) and for its rates (rates.go). The command line, the HTTP APIs
+// and the console only show them.
 //
 // A cluster without shards is treated as one that has only the shard main, so each rule is written
 // once. The package changes nothing. Start reading at Cluster.Problems.
@@ -65,6 +66,9 @@ const (
 	WarningOutdated  = "outdated_majority"
 )
 
+// WarningHistory is the notice of a node about the limits of histories.
+const WarningHistory = "history_limit"
+
 // WarningPolicy is the warning of main's leader while a change of policies waits for a command. It is only a
 // notice, because that command may still be running.
 const WarningPolicy = "policy_unfinished"
@@ -99,6 +103,7 @@ type Problem struct {
 	Queue          string // the native name of a held queue, or ""
 
 	Title   string // begins in lower case, and has no full stop
+	OfShard string // the rest of Title, if that begins with the shard
 	Detail  string
 	Remedy  string
 	Command *remedy.Command // that Remedy speaks of, or nil

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // clusterOf returns a cluster with the named shards on all nodes, or one without shards. Each node is
@@ -21,7 +22,7 @@ func clusterOf(nodes, zones string, shards ...string) Cluster {
 		name, zone := fmt.Sprint("n", i+1), zones[min(i, len(zones)):min(i+1, len(zones))]
 		m := client.MemberInfo{Node: name, ServerID: name + "-0a", Voter: true, Healthy: is == '+' || is == 'L', Lost: is == '0'}
 		if m.Healthy || is == '~' {
-			m.MachineVersion = 4
+			m.MachineVersion = api.VersionServed
 		}
 		if is == 'L' {
 			g.Leader = name
@@ -110,6 +111,37 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 	}
 }
 
+func TestANodeThatIsTooOldIsNeitherRemovedNorGivenUp(t *testing.T) {
+	for name, x := range map[string]struct {
+		nodes           string // those that are not connected are refused
+		active, refused int    // machine versions
+		kinds           string
+	}{
+		"one node":         {"L+-", api.VersionServed, api.VersionServed - 1, "critical too_old"},
+		"a majority":       {"~--", api.VersionServed - 1, api.VersionServed - 1, "degraded too_old, degraded too_old, critical no_leader"},
+		"behind the shard": {"L+-", api.VersionServed + 1, api.VersionServed, "critical too_old"},
+	} {
+		for _, shards := range [][]string{nil, {"main"}} {
+			t.Run(fmt.Sprint(name, shards), func(t *testing.T) {
+				c := clusterOf(x.nodes, "", shards...)
+				g := &c.Groups[0]
+				g.MachineVersion = x.active
+				for i, is := range x.nodes {
+					g.Members[i].MachineVersion = api.VersionServed + 1
+					if is == '-' {
+						g.Members[i].Build, g.Members[i].MachineVersion = "old", x.refused
+					}
+				}
+				require.Equal(t, x.kinds, kindsOf(c))
+				require.Equal(t, Unhealthy, c.Nodes()[2].State())
+				text := fmt.Sprint(c.Problems())
+				require.Regexp(t, `n3 runs the build "old", which is too old for node n1.*Upgrade it, and keep its data directory`, text)
+				require.NotRegexp(t, "ferry|remove|recover|Start|should elect", text)
+			})
+		}
+	}
+}
+
 func TestAShardIsRecoveredOnlyAfterMain(t *testing.T) {
 	for nodes, command := range map[string]string{"~00": "", "~0-": " --lost n3", "~--": " --lost n2,n3"} {
 		c := clusterOf(nodes, "", "main", "billing")
@@ -156,7 +188,7 @@ func TestNoAdviceStartsANodeThatWasGivenUp(t *testing.T) {
 func TestReplicaThatMayBeOnlyPlannedIsNotLost(t *testing.T) {
 	c := clusterOf("-0", "", "main")
 	members := c.Groups[0].Members
-	members[1].MachineVersion = 4 // it runs with the directory that the layout names
+	members[1].MachineVersion = api.VersionServed // it runs with the directory that the layout names
 	require.Equal(t, "degraded unreachable, critical no_leader", kindsOf(c))
 	members[0].LastIndex = 7 // a replica has listed the members
 	require.Contains(t, kindsOf(c), "lost_replica")

@@ -29,7 +29,7 @@ const (
 // once for each of its servers.
 type Node struct {
 	client.LayoutNode
-	Usage client.NodeUsage // zero if it has not answered, or runs an older build
+	Usage client.NodeUsage // zero if it has not answered
 
 	replicas []replica
 }
@@ -50,6 +50,11 @@ func (r replica) isLost() bool {
 	return r.Lost && (reported || r.MachineVersion == 0)
 }
 
+// isTooOld reports whether the node runs, and is refused for its build.
+func (r replica) isTooOld() bool {
+	return r.MachineVersion != 0 && r.MachineVersion < max(api.VersionServed, r.shard.Status.MachineVersion)
+}
+
 // fails reports whether the replica is unhealthy although its shard has a leader.
 func (r replica) fails() bool { return !r.Healthy && r.isLed() }
 
@@ -66,8 +71,6 @@ func (c Cluster) Nodes() (nodes []Node) {
 	}
 	for _, s := range c.Shards() {
 		for _, m := range s.Status.Members {
-			// An older build does not set Lost.
-			m.Lost = m.Lost || (!Answers(m) && slices.ContainsFunc(s.Status.Members, func(x client.MemberInfo) bool { return x.Node == m.Node && Answers(x) }))
 			at := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == m.Node })
 			if !c.Sharded() {
 				u := c.usageOf(m.Node)
@@ -107,6 +110,8 @@ func (c Cluster) StateOf(s Shard, m client.MemberInfo) State {
 // State returns the health of the node.
 func (n Node) State() State {
 	switch {
+	case n.has(replica.isTooOld):
+		return Unhealthy
 	case !n.Connected && !n.has(replica.isLost):
 		return Unreachable
 	case n.Usage.DiskFull:
@@ -141,6 +146,9 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 			Title: "node " + n.Name + " " + title, Remedy: advice, Command: command})
 	}
 	switch state := n.State(); {
+	case n.has(replica.isTooOld):
+		add(Degraded, "too_old", fmt.Sprintf("runs the build %q, which is too old for node %s", n.replicas[0].Build, c.Node),
+			"Upgrade it, and keep its data directory. Releases before "+api.ReleaseServed+" cannot run beside this one, so upgrade all such nodes at once.", nil)
 	case state == Unreachable && n.Removed:
 		add(Degraded, "unreachable", "was given up, and cannot return with its data directory", "It leaves this list when its shards have leaders, and have replaced its replicas.", nil)
 	case state == Unreachable && slices.ContainsFunc(c.Warnings, func(w client.NodeWarning) bool { return w.Kind == WarningOutdated }):

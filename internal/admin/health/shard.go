@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -31,7 +30,7 @@ func (c Cluster) Shards() (all []Shard) {
 		return []Shard{s}
 	}
 	for _, s := range c.Layout.Shards {
-		g := view.GroupOfShard(c.ClusterInfo, s)
+		g := GroupOfShard(c.ClusterInfo, s)
 		s.Leader = g.Leader
 		all = append(all, Shard{s, g, "shard " + s.Name})
 	}
@@ -109,8 +108,11 @@ func (c Cluster) shardProblems(s Shard, nodes []Node) []Problem {
 		all = append(all, countProblem(s, nodes), zoneProblem(s, nodes))
 	}
 	all = those(append(all, diskProblem(s)), func(p Problem) bool { return p.Kind != "" })
-	for i := range all {
+	for i, p := range all {
 		all[i].Shard = s.Name
+		if p.OfShard != "" {
+			all[i].Title = s.title + p.OfShard
+		}
 	}
 	return all
 }
@@ -122,12 +124,12 @@ func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 	case s.CommitsNothing():
 		return commitProblem(s, cmp.Or(s.Leader, c.Node)) // a leader does not name itself before its first commit
 	case s.State == client.ShardRecovering, s.State == client.ShardOpen && !s.Led():
-		p := Problem{Severity: Critical, Kind: "no_leader", Title: s.title + " has no leader",
+		p := Problem{Severity: Critical, Kind: "no_leader", OfShard: " has no leader",
 			Detail: "Unless node " + c.Node + " is cut off, its queues take and deliver no messages, and it applies no revocation of rights."}
 		if s.State == client.ShardRecovering {
-			p.Title += ", and is recovering"
+			p.OfShard += ", and is recovering"
 		} else if s.Leader != "" {
-			p.Title = s.title + " has a silent leader"
+			p.OfShard = " has a silent leader"
 			p.Detail = "The leader " + s.Leader + " does not answer, or reaches no majority: " + s.Status.Fault + ". " + p.Detail
 		}
 		p.Remedy, p.Command = c.comeback(s, nodes)
@@ -136,10 +138,10 @@ func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 		}
 		return p
 	case s.State != client.ShardOpen:
-		return Problem{Severity: Degraded, Kind: "not_open", Title: s.title + " is " + string(s.State), Detail: "Its queues take and deliver no messages.",
+		return Problem{Severity: Degraded, Kind: "not_open", OfShard: " is " + string(s.State), Detail: "Its queues take and deliver no messages.",
 			Remedy: "It opens when main has a leader, and a majority of its own nodes votes: " + list(s.Nodes) + "."}
 	case s.Behind:
-		return Problem{Severity: Critical, Kind: "behind", Title: s.title + " is behind with a revocation of rights",
+		return Problem{Severity: Critical, Kind: "behind", OfShard: " is behind with a revocation of rights",
 			Detail: "Its clients may still have rights that were taken away.", Remedy: "Repair the network between its leader " + s.Leader + " and the other nodes."}
 	}
 	return Problem{}
@@ -148,7 +150,7 @@ func (c Cluster) stateProblem(s Shard, nodes []Node) Problem {
 // commitProblem describes a leader that commits nothing. It offers no transfer of the leadership, because
 // the successor would need the entries that do not arrive.
 func commitProblem(s Shard, leader string) Problem {
-	p := Problem{Severity: Critical, Kind: WarningNotCommitting, Title: s.title + " has committed nothing for 30 s or more",
+	p := Problem{Severity: Critical, Kind: WarningNotCommitting, OfShard: " has committed nothing for 30 s or more",
 		Detail: "Publishes, deliveries and acks wait. The heartbeats of the leader " + leader + " reach a majority, but its entries do not. " +
 			"The likely cause is a wrong MTU: the network drops large packets.",
 		Remedy: "Correct the MTU between " + leader + " and the other nodes."}
@@ -180,6 +182,9 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 	advice += c.startAdvice(away)
 	if elects && len(lost) > 0 {
 		advice += " These nodes run without a replica. If they had one, start them with their former data directories: " + list(lost) + "."
+	}
+	if old := those(all, func(node string) bool { return nodeNamed(nodes, node).has(replica.isTooOld) }); len(old) > 0 {
+		return advice + " Upgrade the nodes that are too old to take part: " + list(old) + ".", nil
 	}
 	left := s.voters(Answers)
 	voters := len(left) + len(s.voters(func(m client.MemberInfo) bool { return !Answers(m) }))
@@ -270,7 +275,7 @@ func alarmProblems(s Shard) (all []Problem) {
 			p.Remedy = "Start the nodes that do not answer, or give the unhealthy ones more disk space."
 		}
 		if s.Status.Shard != "" {
-			p.Title = s.title + ": " + p.Title
+			p.OfShard = ": " + p.Title
 		}
 		if slices.Contains(s.Status.Alarms, name) {
 			p.Severity = Critical
@@ -289,6 +294,8 @@ func heldProblems(s Shard) (all []Problem) {
 			Title: h.Title("queue " + vhost.Title(h.Name, h.AMQPName))}
 		if h.Name == api.HiddenName {
 			p.Title, p.Remedy = h.Title("a queue that you may not see"), "Ask an administrator, who sees its name."
+		} else if h.SNS {
+			p.Queue, p.Title = "", h.Title("SNS topic "+h.Name)
 		} else if h.Topic {
 			p.Queue, p.Title = "", "topic "+h.Name+" has too many deduplication IDs"
 		} else if i >= heldInFull && h.Slowed == "" {
@@ -307,7 +314,7 @@ func diskProblem(s Shard) Problem {
 	if len(waits) == 0 {
 		return Problem{}
 	}
-	return Problem{Severity: Degraded, Kind: "waits_for_room", Title: s.title + " waits for room for a replica", Detail: sentences(waits...),
+	return Problem{Severity: Degraded, Kind: "waits_for_room", OfShard: " waits for room for a replica", Detail: sentences(waits...),
 		Remedy: "It goes on by itself when a node has room: let consumers drain queues, give the node more, or add a node."}
 }
 
@@ -317,10 +324,10 @@ func countProblem(s Shard, nodes []Node) Problem {
 	switch have := len(s.Voters); {
 	case s.State != client.ShardOpen || have == 0:
 	case have < min(s.Replicas, len(nodes)):
-		return Problem{Severity: Degraded, Kind: "few_replicas", Title: s.title + " has fewer replicas than it wants",
+		return Problem{Severity: Degraded, Kind: "few_replicas", OfShard: " has fewer replicas than it wants",
 			Detail: fmt.Sprintf("It has %d of %d.", have, s.Replicas), Remedy: "It gets the others by itself, on nodes that answer, have room and are not drained."}
 	case have == 2 && len(s.Nodes) == 2:
-		return Problem{Severity: Notice, Kind: "few_replicas", Title: s.title + " has two replicas, and stops if either fails", Remedy: "Add a third node."}
+		return Problem{Severity: Notice, Kind: "few_replicas", OfShard: " has two replicas, and stops if either fails", Remedy: "Add a third node."}
 	}
 	return Problem{}
 }
@@ -338,7 +345,7 @@ func zoneProblem(s Shard, nodes []Node) Problem {
 		if n := len(in[zone]); n < 2 || 2*n < len(s.Voters) || len(others) == 0 || len(s.Leaving) > 0 {
 			continue
 		}
-		p := Problem{Severity: Degraded, Kind: "one_zone", Title: s.title + " stops if zone " + zone + " fails",
+		p := Problem{Severity: Degraded, Kind: "one_zone", OfShard: " stops if zone " + zone + " fails",
 			Detail: fmt.Sprintf("%d of its %d replicas are there: %s.", len(in[zone]), len(s.Voters), list(in[zone])),
 			Remedy: "To survive that, it needs a node in a further zone in place of one of them."}
 		if s.Replicas > 0 && slices.ContainsFunc(others, func(n Node) bool {
@@ -349,4 +356,13 @@ func zoneProblem(s Shard, nodes []Node) Problem {
 		return p
 	}
 	return Problem{}
+}
+
+// GroupOfShard returns the status of a shard's Raft group. If info lacks it, the result has only
+// the leader.
+func GroupOfShard(info client.ClusterInfo, s client.ShardInfo) client.GroupInfo {
+	if i := slices.IndexFunc(info.Groups, func(g client.GroupInfo) bool { return g.Group == s.Group }); i >= 0 {
+		return info.Groups[i]
+	}
+	return client.GroupInfo{Group: s.Group, Shard: s.Name, Leader: s.Leader}
 }

@@ -5,6 +5,7 @@ package letters
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -60,6 +61,14 @@ func Unseen(ctx context.Context, conn *client.Conn, q *client.QueueInfo) string 
 	}
 	return q.Name + " forwards its dead letters. They are found only if you have the right look on " + where +
 		", and returned only with manage and consume there"
+}
+
+// Parked returns a warning if a queue had dead letters that a redrive of its dead-letter queue does not reach, or "".
+func Parked(q *client.QueueInfo) string {
+	if q.Parked == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s waited in %s for room in %s. Another redrive moves them", api.Count(q.Parked, "dead letter"), q.Name, q.DeadLetter)
 }
 
 // Summary returns the line of an error that names its cause: the last one that is no frame of a stack trace.

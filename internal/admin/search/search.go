@@ -1,6 +1,7 @@
 // Package search finds the messages with an ID, for `ferry trace` and the console. It asks the trace first. If
-// that has forgotten something, it reads the queues in which dead letters wait, or all queues. It only reads.
-// Start reading at Find; history.go builds the events of the messages that were found in queues.
+// that has forgotten something, it reads the histories, and the queues in which dead letters wait or all queues. It
+// only reads. Start reading at Find. history.go builds the events of the messages that were found in queues, and
+// kept.go has the part for histories.
 package search
 
 import (
@@ -27,7 +28,7 @@ const (
 type Options struct {
 	ID        string
 	OwnIDOnly bool          // ID is a client.MessageID, and is not searched among the senders' IDs
-	AllQueues bool          // otherwise only the dead letters are read
+	AllQueues bool          // otherwise only the dead letters and the histories are read
 	From      *Position     // read the queues from here on, in the order of their names; nil: the shortest first
 	Limit     time.Duration // after which no further page of a queue is read; 0: none
 	Read      []client.ReadOption
@@ -52,6 +53,7 @@ type Result struct {
 	Timeline client.Timeline // has only the events of the trace
 	NoTrace  error           // why the node could not search a trace; otherwise nil
 	Held     []Held
+	Kept     []Kept
 	Coverage *Coverage // nil if the trace was enough
 
 	stored []client.TraceEvent // that only the Held messages remember
@@ -60,6 +62,7 @@ type Result struct {
 // Coverage says how much of the queues a search has read. It counts no empty queues.
 type Coverage struct {
 	AllQueues               bool
+	Histories               bool      // some of the queues are histories
 	Queues, QueuesTotal     int       // that were read to their end, and that were to be read
 	Messages, MessagesTotal uint64    // likewise; the part of an unfinished queue is estimated
 	Denied                  int       // further queues, on which the user lacks a right
@@ -73,6 +76,16 @@ type Coverage struct {
 func Find(ctx context.Context, conn *client.Conn, o Options) (*Result, error) {
 	s := searcher{conn: conn, o: o}
 	s.own, _ = OwnID(o.ID)
+	listing, stop := context.WithCancel(ctx)
+	listed := make(chan struct{})
+	defer func() {
+		stop()
+		<-listed
+	}()
+	go func() { // beside the trace, so that a silent shard does not take its time twice
+		defer close(listed)
+		s.histories, s.unlisted = listHistories(listing, conn, o.Read)
+	}()
 	var err error
 	if o.OwnIDOnly {
 		s.Timeline, err = conn.TimelineOf(ctx, s.own, o.Read...)
@@ -83,6 +96,11 @@ func Find(ctx context.Context, conn *client.Conn, o Options) (*Result, error) {
 		s.NoTrace = err
 	} else if err != nil {
 		return nil, err
+	}
+	<-listed
+	s.may = rightsOf(ctx, conn)
+	if o.From == nil || o.From.Queue == "" {
+		s.lookUpKept(ctx)
 	}
 	if o.AllQueues || !s.traceIsEnough() {
 		s.Coverage = &Coverage{AllQueues: o.AllQueues}
@@ -107,6 +125,18 @@ type searcher struct {
 	conn *client.Conn
 	o    Options
 	own  client.MessageID // zero if the ID cannot be one
+	may  func(access.Verb, string) bool
+
+	histories []client.HistoryInfo // that have messages
+	unlisted  error                // why some are missing
+}
+
+// rightsOf returns the expected rights of the user. The node decides, but would write each refusal into the audit log.
+func rightsOf(ctx context.Context, conn *client.Conn) func(access.Verb, string) bool {
+	if id, err := conn.Identity(ctx, client.Stale()); err == nil && id.Rights != nil && !id.WithoutUsers {
+		return id.Rights.May
+	}
+	return func(access.Verb, string) bool { return true }
 }
 
 // traceIsEnough reports whether the trace has the latest events of all messages with the ID. Events of a
@@ -121,8 +151,9 @@ type part struct {
 	queue, title string
 	states       []client.MessageState // nil: all
 	messages     uint64
-	published    uint64 // about the place of the last message
-	bySender     bool   // the user may search it for a sender's ID
+	published    uint64              // about the place of the last message
+	bySender     bool                // the user may search it for a sender's ID
+	history      *client.HistoryInfo // nil for a queue
 }
 
 // before estimates how many of the messages are not behind a place.
@@ -133,29 +164,35 @@ func (p *part) before(place uint64) uint64 {
 // plan returns the parts that the user may read, in the order of the search.
 func (s *searcher) plan(ctx context.Context) (parts []part) {
 	queues, targets := s.list(ctx)
-	may := func(access.Verb, string) bool { return true }
-	// The node decides, but would write each refusal into the audit log.
-	if id, err := s.conn.Identity(ctx, client.Stale()); err == nil && id.Rights != nil && !id.WithoutUsers {
-		may = id.Rights.May
-	}
-	s.Coverage.Unseen = s.Coverage.Unseen && !may(access.Look, access.All)
-	for i := range queues {
-		q := &queues[i]
-		p := part{queue: q.Name, title: vhost.Title(q.Name, q.AMQPName), messages: depth(q), published: q.Published,
-			bySender: !s.o.OwnIDOnly && may(access.Consume, q.Name)}
-		if !s.o.AllQueues && !targets[q.Name] && !getsLetters(q) {
-			p.states, p.messages = []client.MessageState{client.Parked}, q.Parked
-		}
+	s.Coverage.Unseen = s.Coverage.Unseen && !s.may(access.Look, access.All)
+	add := func(p part) {
+		p.bySender = !s.o.OwnIDOnly && s.may(access.Consume, p.queue)
 		switch {
 		case p.messages == 0:
-		case may(access.Look, q.Name) && (p.bySender || s.own.Index != 0):
+		case s.may(access.Look, p.queue) && (p.bySender || s.own.Index != 0):
 			parts = append(parts, p)
 			s.Coverage.QueuesTotal++
 			s.Coverage.MessagesTotal += p.messages
+			s.Coverage.Histories = s.Coverage.Histories || p.history != nil
 		default:
 			s.Coverage.Denied++
 		}
 	}
+	for i := range queues {
+		q := &queues[i]
+		p := part{queue: q.Name, title: vhost.Title(q.Name, q.AMQPName), messages: depth(q), published: q.Published}
+		if !s.o.AllQueues && !targets[q.Name] && !getsLetters(q) {
+			p.states, p.messages = []client.MessageState{client.Parked}, q.Parked
+		}
+		add(p)
+	}
+	for i, h := range s.histories {
+		add(part{queue: h.Name, title: vhost.Title(h.Name, ""), messages: h.Messages, published: h.Kept, history: &s.histories[i]})
+	}
+	if s.unlisted != nil {
+		s.Coverage.fail("not all histories were listed", s.unlisted)
+	}
+	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.queue, b.queue) })
 	if s.o.From == nil { // so that one long queue hides no other
 		slices.SortStableFunc(parts, func(a, b part) int { return cmp.Compare(a.messages, b.messages) })
 	}
@@ -251,17 +288,14 @@ func (s *searcher) read(ctx context.Context, p *part, after uint64, reached func
 		return err
 	}
 	if s.own.Index != 0 && after == 0 { // the node finds this one without reading the queue
-		had := len(s.Held)
 		for m, err := range s.conn.Browse(ctx, p.queue, client.Filter{ID: s.own}, s.o.Read...) {
 			if err != nil {
 				return err
 			}
 			if m.ID == s.own {
-				s.Held = append(s.Held, Held{p.queue, m})
+				s.add(p, m)
+				return nil
 			}
-		}
-		if len(s.Held) > had {
-			return nil
 		}
 	}
 	if !p.bySender {
@@ -272,20 +306,34 @@ func (s *searcher) read(ctx context.Context, p *part, after uint64, reached func
 		if err != nil {
 			return err
 		}
-		if len(s.Held) >= heldMax {
+		if s.Found() >= heldMax {
 			reached(m.Place - 1)
 			return errEnough
 		}
-		s.Held = append(s.Held, Held{p.queue, m})
+		s.add(p, m)
 	}
 	return nil
 }
+
+func (s *searcher) add(p *part, m client.BrowsedMessage) {
+	if p.history != nil {
+		s.addKept(p.history, m)
+	} else {
+		s.Held = append(s.Held, Held{p.queue, m})
+	}
+}
+
+// Found returns the number of messages that were found in queues and histories.
+func (r *Result) Found() int { return len(r.Held) + len(r.Kept) }
 
 // Summary returns one sentence about the searched queues and messages.
 func (c *Coverage) Summary() string {
 	where := "the dead letters"
 	if c.AllQueues {
 		where = "all queues"
+	}
+	if c.Histories {
+		where += " and the histories"
 	}
 	switch {
 	case c.QueuesTotal == 0:
@@ -312,8 +360,8 @@ func (r *Result) Gaps() (gaps []string) {
 	if c.Denied > 0 {
 		gaps = append(gaps, "left out "+api.Count(c.Denied, "queue")+" on which you lack the right look or consume")
 	}
-	if c.Next != nil && len(r.Held) >= heldMax {
-		gaps = append(gaps, "the search has stopped after "+api.Count(len(r.Held), "message")+" with this ID")
+	if c.Next != nil && r.Found() >= heldMax {
+		gaps = append(gaps, "the search has stopped after "+api.Count(r.Found(), "message")+" with this ID")
 	}
 	return append(gaps, c.Failures...)
 }

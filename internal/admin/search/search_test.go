@@ -214,3 +214,32 @@ func TestASearchForACommonIDStopsAfterAHundredMessages(t *testing.T) {
 	require.Equal(t, []string{"the search has stopped after 100 messages with this ID"}, r.Gaps())
 	require.Len(t, s.find(s.Conn, search.Options{ID: order, AllQueues: true, From: r.Coverage.Next}).Held, 30)
 }
+
+func TestAHistoryIsSearchedWhateverTheTraceHas(t *testing.T) {
+	s := startShop(t)
+	s.create("all", client.QueueSettings{}, client.QueueOptions{})
+	require.NoError(t, s.Conn.Keep(t.Context(), "all", client.HistorySettings{For: time.Hour, MaxBytes: 1 << 20, MaxMemory: 1 << 20}))
+	id := s.publish("all", order)
+	isKept := func(conn *client.Conn, o search.Options) *search.Result {
+		r := s.find(conn, o)
+		require.Len(t, r.Kept, 1)
+		require.Equal(t, []any{"all", id}, []any{r.Kept[0].Source, r.Kept[0].ID})
+		return r
+	}
+	require.Nil(t, isKept(s.Conn, search.Options{ID: order}).Coverage)
+	_, err := s.Conn.PurgeQueue(t.Context(), "all")
+	require.NoError(t, err)
+	s.forget()
+	r := isKept(s.Conn, search.Options{ID: order})
+	require.Empty(t, r.Held, "no queue has it")
+	require.Equal(t, "searched the dead letters and the histories: 1 message in 1 queue", r.Coverage.Summary())
+	isKept(s.Conn, search.Options{ID: id.String()})
+	r = isKept(s.Conn, search.Options{ID: order, AllQueues: true, From: new(search.Position), Limit: time.Nanosecond})
+	require.Equal(t, "backlog", r.Coverage.Next.Queue, "histories and queues have one order")
+
+	looker := s.Connect(client.WithCredentials(s.Credentials(s.AddUser(&access.User{Name: "support", Look: []string{"all.history"}}))))
+	isKept(looker, search.Options{ID: id.String()})
+	r = s.find(looker, search.Options{ID: order})
+	require.Empty(t, r.Kept)
+	require.Equal(t, 1, r.Coverage.Denied)
+}

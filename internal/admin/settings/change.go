@@ -62,9 +62,9 @@ func (c Change) Operation() client.QueueChange {
 	op := client.QueueChange{Settings: q.QueueSettings}
 	op.SetRules = q.Rules()
 	for s, v := range c.Values {
-		op.Named |= s.bit
+		op.Named |= s.Bit
 		if v == s.byDefault && (s != Key || c.has(Exchange.Flag)) {
-			op.RemoveRules |= s.rule
+			op.RemoveRules |= s.Rule
 		}
 	}
 	if c.has(DispatchRate.Flag) && !c.KeepsQuota {

@@ -126,6 +126,9 @@ func (f *Forecast) onBacklog() (all []Effect) {
 		if n <= most {
 			continue
 		}
+		if l.Name == api.LimitReadyBytes && f.Was.AMQPDeclaration != "" { // its limit may count only bodies
+			exact = false
+		}
 		e, fate := Effect{Flag: l.Name}, "become dead letters"
 		switch ttl := letterTTL(f.Next); {
 		case f.Next.Rules.DeadLetterRoute.Set:

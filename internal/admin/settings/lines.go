@@ -7,65 +7,43 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Line is the title of a line of `ferry queue show`, which describes some settings in words.
-type Line string
-
-const (
-	LineTarget       Line = "Dead letters move to"
-	LineRules        Line = "Options"
-	LineLimits       Line = "Limits"
-	LineLetterLimits Line = "Limits of the dead-letter queue"
-	LineFailures     Line = "Failure limit"
-	LineLease        Line = "Lease"
-	LineTTL          Line = "Time to live"
-	LineRetry        Line = "Retry"
-	LinePriorities   Line = "Priorities"
-	LineGroups       Line = "Message groups"
-	LineConsumers    Line = "Consumers at a time"
-	LineTenants      Line = "Tenants"
-	LineDedup        Line = "Deduplication window"
-	LineRate         Line = "Dispatch rate"
-
-	// These are shown with the state of the queue, and not by Describe.
-	LineBreaker    Line = "Breaker"
-	LineDurability Line = "Durability"
-)
-
 // Describe returns the title and the text of each line: first those that only some queues have, and then
 // the others. more has texts to append to some lines.
-func Describe(q *client.QueueInfo, more map[Line]string) (special, usual []string) {
+func Describe(q *client.QueueInfo, more map[settingtable.Line]string) (special, usual []string) {
 	s := Of(q)
-	add := func(title Line, text string) {
+	add := func(title settingtable.Line, text string) {
 		if text != "" {
 			usual = append(usual, string(title), text+more[title])
 		}
 	}
-	add(LineTarget, targetText(q))
-	add(LineRules, rulesText(q))
+	add(settingtable.LineTarget, targetText(q))
+	add(settingtable.LineRules, rulesText(q))
 	special, usual = usual, nil
-	add(LineLimits, limitsText(q))
+	add(settingtable.LineLimits, limitsText(q))
 	for _, l := range q.Limits() {
-		add(Line("  --"+l.Name), l.String())
+		add(settingtable.Line("  --"+l.Name), l.String())
 	}
-	add(LineLetterLimits, sizeText(s.DLQMessages, s.DLQBytes))
-	add(LineFailures, s.Text("failure-limit"))
-	add(LineLease, s.Lease.String())
-	add(LineTTL, s.ttlText())
-	add(LineRetry, s.retryText())
-	add(LinePriorities, either(s.StarvationGuard > 0, "a lower priority every "+api.Count(s.StarvationGuard, "message"),
+	add(settingtable.LineLetterLimits, sizeText(s.DLQMessages, s.DLQBytes))
+	add(settingtable.LineFailures, s.Text("failure-limit"))
+	add(settingtable.LineLease, s.Lease.String())
+	add(settingtable.LineTTL, s.ttlText())
+	add(settingtable.LineRetry, s.retryText())
+	add(settingtable.LinePriorities, either(s.StarvationGuard > 0, "a lower priority every "+api.Count(s.StarvationGuard, "message"),
 		"a lower priority waits while there are higher ones"))
-	add(LineGroups, "on failure: "+s.Text("group-failure")+"; at a time: "+s.Text("group-batch"))
-	add(LineConsumers, either(s.Exclusive, "1", "any number"))
-	add(LineTenants, either(s.Fair, "take turns", "ignored"))
-	add(LineDedup, DedupText(s.Dedup, q.DedupIDs, s.DedupCapacity))
-	add(LineRate, either(s.DispatchRate > 0, fmt.Sprintf("%s, bursts of %d", s.Rate().Text(), s.DispatchBurst), unlimited))
+	add(settingtable.LineGroups, "on failure: "+s.Text("group-failure")+"; at a time: "+s.Text("group-batch"))
+	add(settingtable.LineConsumers, either(s.Exclusive, "1", "any number"))
+	add(settingtable.LineTenants, either(s.Fair, "take turns", "ignored"))
+	add(settingtable.LineDedup, DedupText(s.Dedup, q.DedupIDs, s.DedupCapacity))
+	add(settingtable.LineRate, either(s.DispatchRate > 0, fmt.Sprintf("%s, bursts of %d", s.Rate().Text(), s.DispatchBurst), settingtable.Unlimited))
 	for _, one := range All {
 		if one.Line == "" {
-			add(Line("--"+one.Flag), s.Text(one.Flag))
+			add(settingtable.Line("--"+one.Flag), s.Text(one.Flag))
 		}
 	}
 	return special, usual
@@ -100,7 +78,10 @@ func targetText(q *client.QueueInfo) string {
 
 func rulesText(q *client.QueueInfo) string {
 	rules := q.Rules
-	rules.DispatchQuota = api.Rate{} // LineRate has it
+	rules.DispatchQuota = api.Rate{}                           // LineRate has it
+	if rules.MaxPriority == api.LimitOf(api.HighestPriority) { // it leaves the queue the levels that AMQP has declared
+		rules.MaxPriority.Max = uint64(max(api.HighestPriority, vhost.MaxPriority(q.AMQPDeclaration)))
+	}
 	if forwards(q) {
 		rules.DeadLetterRoute, rules.DropDeadLetters = api.DeadLetterRoute{}, false // it has no effect then
 	}

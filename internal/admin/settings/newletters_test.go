@@ -13,10 +13,10 @@ import (
 func TestALengthLimitWarnsOnlyIfItsLettersMayNotFit(t *testing.T) {
 	type queue = client.QueueInfo
 	for name, c := range map[string]struct {
-		was             queue
-		queues, version int
-		used, disk      uint64
-		warns           bool
+		was        queue
+		queues     int
+		used, disk uint64
+		warns      bool
 	}{
 		"a million":             {was: queue{Ready: 1e6}},
 		"a full node":           {was: queue{Ready: 1e7}, warns: true},
@@ -24,7 +24,6 @@ func TestALengthLimitWarnsOnlyIfItsLettersMayNotFit(t *testing.T) {
 		"deleted":               {was: queue{Ready: 1e7, Rules: client.QueueRules{DropDeadLetters: true}}},
 		"refusing":              {was: queue{Ready: 1e7, Rules: client.QueueRules{RefuseWhenFull: true}}},
 		"on other nodes":        {was: queue{Ready: 1e7, Shard: "far"}},
-		"during an upgrade":     {was: queue{Ready: 1e6}, version: 8, warns: true},
 		"groups":                {was: queue{Ready: 1e6, Groups: 100}},
 		"groups with a target":  {was: queue{Ready: 1e6, Groups: 100, DeadLetterTarget: "to"}, warns: true},
 		"many small queues":     {was: queue{Ready: 1000}, queues: 1000, warns: true},
@@ -42,8 +41,8 @@ func TestALengthLimitWarnsOnlyIfItsLettersMayNotFit(t *testing.T) {
 		warnings := letters.warningsFor(&client.ClusterInfo{
 			Usage: []client.NodeUsage{{Node: "unlimited"}, {Node: "n1", MemoryBytes: cmp.Or(c.used, 35<<20), MemoryLimit: 256 << 20, DiskFree: c.disk, DiskTotal: c.disk}},
 			Groups: []client.GroupInfo{
-				{MachineVersion: cmp.Or(c.version, 9), Members: []client.MemberInfo{{Node: "n1"}}},
-				{MachineVersion: 9, Shard: "far", Members: []client.MemberInfo{{Node: "unlimited"}}},
+				{Members: []client.MemberInfo{{Node: "n1"}}},
+				{Shard: "far", Members: []client.MemberInfo{{Node: "unlimited"}}},
 			},
 		})
 		assert.Equal(t, c.warns, len(warnings) > 0, "%s: %v", name, warnings)

@@ -1,3 +1,8 @@
+// Package settings reads, checks and describes the settings of a queue by their table (package settingtable), and
+// has the one way to change them. Flags, HTTP, SQS, the console's forms, definitions, `ferry queue show` and the
+// designer use it. Users see one set, although Go and the protocol have two structs, QueueSettings and QueueOptions.
+//
+// The package enforces no rule of queues: the state machine does. Start reading at Setting, then change.go.
 package settings
 
 import (
@@ -9,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -26,54 +32,31 @@ func Of(q *client.QueueInfo) *Queue { return &Queue{q.Settings, q.Options()} }
 // Rate returns the dispatch rate in its own unit.
 func (q *Queue) Rate() api.Rate { return q.DispatchQuota.Or(uint32(q.DispatchRate)) }
 
-// Kind says how the values of a setting are written. The comments name their type. A setting whose field
-// is behind a pointer also has the value nil.
-type Kind uint8
-
-const (
-	Switch   Kind = iota // bool
-	Word                 // string; its field has the index in Words
-	Number               // int; or api.Rate, see isRate
-	Count                // uint64
-	Size                 // uint64
-	Duration             // time.Duration
-	Name                 // string: a queue or exchange, or ""
-	Text                 // string
-)
-
-// The words that stand for no limit.
-const (
-	unlimited = "unlimited"
-	off       = "off"
-)
-
-// Setting is a row of the table.
+// Setting is a row of the table, which can read and write its value in a Queue.
 type Setting struct {
-	Flag  string // without dashes; also its name in forms and definitions
-	Field string // of JSON
-	Go    string // the path of its field in Queue
-
-	Kind     Kind
-	Min, Max int64    // in milliseconds for a Duration; without Max there are no bounds. The default is always allowed
-	None     string   // the word for no limit, which is -1 for a Number and otherwise nil
-	Words    []string // all values of a Word
-	Default  string   // as Format writes it; a row leaves it out if it is the zero value
-
-	Help  string
-	Group Group
-	Line  Line // of `ferry queue show`; without one, the setting gets a line of its own
-
-	scope Scope
-	bit   api.SettingSet // names it in a change, if it is a field of QueueSettings
-	rule  api.RuleSet    // removes it, if it is a field of QueueOptions
+	settingtable.Row
 
 	index     []int // of Go
 	byDefault any
 }
 
-// complete fills in the fields that follow from the others.
-func complete(all []*Setting) []*Setting {
-	for _, s := range all {
+// All has a setting for each row of the table, in its order.
+var All = ofRows()
+
+// The settings that code outside of the table names.
+var (
+	Durability   = ByFlag("durability")
+	Overflow     = ByFlag("overflow")
+	DispatchRate = ByFlag("dispatch-rate")
+	Target       = ByFlag("dead-letter-to")
+	Exchange     = ByFlag("dead-letter-exchange")
+	Key          = ByFlag("dead-letter-key")
+)
+
+func ofRows() (all []*Setting) {
+	for _, row := range settingtable.Rows {
+		s := &Setting{Row: row}
+		all = append(all, s)
 		t := reflect.TypeFor[Queue]()
 		for name := range strings.SplitSeq(s.Go, ".") {
 			f, _ := t.FieldByName(name)
@@ -99,8 +82,8 @@ func ByFlag(flag string) *Setting {
 }
 
 // For returns the settings of queues, topics or subscriptions.
-func For(scope Scope) []*Setting {
-	return slices.DeleteFunc(slices.Clone(All), func(s *Setting) bool { return s.scope&scope != scope })
+func For(scope settingtable.Scope) []*Setting {
+	return slices.DeleteFunc(slices.Clone(All), func(s *Setting) bool { return s.Scope&scope != scope })
 }
 
 // WithoutOptions returns the fields of client.QueueSettings, in the order of that struct.
@@ -110,17 +93,14 @@ func WithoutOptions() []*Setting {
 	return all
 }
 
-// IsOption reports whether the setting is a field of client.QueueOptions, and so needs machine version 3.
-func (s *Setting) IsOption() bool { return s.rule != 0 }
-
 // isRate reports whether the setting is the dispatch rate. It has a second field, DispatchQuota, and its value
 // is an api.Rate if that is set.
-func (s *Setting) isRate() bool { return s.bit == api.SettingDispatchRate }
+func (s *Setting) isRate() bool { return s.Bit == api.SettingDispatchRate }
 
 func (s *Setting) isQuotaIn(q *Queue) bool { return s.isRate() && q.DispatchQuota != api.Rate{} }
 
 // IsText reports whether users choose the text of a value.
-func (s *Setting) IsText() bool { return s.Kind == Name || s.Kind == Text }
+func (s *Setting) IsText() bool { return s.Kind == settingtable.Name || s.Kind == settingtable.Text }
 
 // FieldHelp returns Help with the names and values of JSON.
 func (s *Setting) FieldHelp() string {
@@ -151,7 +131,7 @@ func (s *Setting) Stored(q *Queue) any {
 		return q.DispatchQuota
 	case !f.IsValid():
 		return nil
-	case s.Kind == Word:
+	case s.Kind == settingtable.Word:
 		return api.NameOf(uint8(f.Uint()), s.Words...)
 	case f.CanUint():
 		return f.Uint()
@@ -173,7 +153,7 @@ func (s *Setting) Set(q *Queue, v any) {
 	if v == nil {
 		return
 	}
-	if s.Kind == Word {
+	if s.Kind == settingtable.Word {
 		v = slices.Index(s.Words, v.(string))
 	}
 	if s.isRate() {
@@ -209,7 +189,7 @@ func (s *Setting) Check(v any) error {
 	within, besides := true, ""
 	switch v := v.(type) {
 	case string:
-		if s.Kind == Word && !slices.Contains(s.Words, v) {
+		if s.Kind == settingtable.Word && !slices.Contains(s.Words, v) {
 			return fmt.Errorf("%q is none of %s", v, strings.Join(s.Words, ", "))
 		}
 	case uint64:
@@ -250,16 +230,16 @@ func (s *Setting) Parse(text string) (any, error) {
 
 func (s *Setting) parse(text string) (any, error) {
 	switch {
-	case s.IsText(), s.Kind == Word:
+	case s.IsText(), s.Kind == settingtable.Word:
 		return text, nil
-	case text == off && s.IsOption():
+	case text == settingtable.Off && s.IsOption():
 		return s.byDefault, nil
-	case s.Kind == Duration:
+	case s.Kind == settingtable.Duration:
 		return duration.Parse(text)
-	case s.Kind == Size:
+	case s.Kind == settingtable.Size:
 		n, err := bytesize.Parse(text)
 		return uint64(n), err
-	case s.Kind != Switch:
+	case s.Kind != settingtable.Switch:
 		return s.parseWhole(text)
 	case text != "true" && text != "false":
 		return nil, fmt.Errorf("%q is neither true nor false", text)
@@ -280,10 +260,10 @@ func (s *Setting) parseWhole(text string) (any, error) {
 		return s.FromJSON(int64(-1)), nil
 	case s.None != "" && (err != nil || n < s.Min || n > s.Max):
 		return nil, fmt.Errorf("%q is neither %q nor a number within %d and %d", text, s.None, s.Min, s.Max)
-	case err == nil && (s.Kind == Number || n >= 0):
+	case err == nil && (s.Kind == settingtable.Number || n >= 0):
 		return s.FromJSON(n), nil
 	}
-	if large, err := strconv.ParseUint(text, 10, 64); err == nil && s.Kind == Count {
+	if large, err := strconv.ParseUint(text, 10, 64); err == nil && s.Kind == settingtable.Count {
 		return large, nil
 	}
 	return nil, fmt.Errorf("%q is not a whole number of 0 or more, or is too large", text)
@@ -294,9 +274,9 @@ func (s *Setting) FromJSON(v any) any {
 	switch n, isNumber := v.(int64); {
 	case !isNumber:
 		return v
-	case s.Kind == Number:
+	case s.Kind == settingtable.Number:
 		return int(n)
-	case s.Kind == Duration:
+	case s.Kind == settingtable.Duration:
 		return millis(n)
 	case n < 0:
 		return nil
@@ -305,14 +285,26 @@ func (s *Setting) FromJSON(v any) any {
 	}
 }
 
+// JSON returns the value of the setting in q as JSON has it. A dispatch rate is per second.
+func (s *Setting) JSON(q *Queue) any {
+	switch v := s.Stored(q).(type) {
+	case time.Duration:
+		return v.Milliseconds()
+	case api.Rate:
+		return q.DispatchRate
+	default:
+		return v
+	}
+}
+
 // Format returns the text that Parse reads as v. It returns "" for a text that is nil.
 func (s *Setting) Format(v any) string {
 	switch {
 	case v == nil, v == -1 && s.None != "":
 		return s.None
-	case s.Kind == Duration:
+	case s.Kind == settingtable.Duration:
 		return duration.Format(v.(time.Duration))
-	case s.Kind == Size:
+	case s.Kind == settingtable.Size:
 		return bytesize.Bytes(v.(uint64)).String()
 	}
 	return fmt.Sprint(v)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -26,8 +27,9 @@ func TestSubscriptionsHaveTheRulesThatTheClusterAllows(t *testing.T) {
 	for _, s := range All {
 		var q Queue
 		if s.IsOption() {
-			s.Set(&q, map[Kind]any{Switch: true, Count: 1, Size: 1, Duration: 1, Name: "x", Text: "x"}[s.Kind])
-			assert.Equal(t, q.Rules().FitSubscription(), slices.Contains(For(Subscriptions), s), s.Flag)
+			s.Set(&q, map[settingtable.Kind]any{settingtable.Switch: true, settingtable.Count: 1, settingtable.Size: 1,
+				settingtable.Duration: 1, settingtable.Name: "x", settingtable.Text: "x"}[s.Kind])
+			assert.Equal(t, q.Rules().FitSubscription(), slices.Contains(For(settingtable.Subscriptions), s), s.Flag)
 		}
 	}
 }

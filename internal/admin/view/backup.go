@@ -14,8 +14,9 @@ type Backup struct {
 	Queues         []BackupQueue    `json:"queues,omitempty"`
 	Topics         []string         `json:"topics,omitempty"`
 	Schedules      []BackupSchedule `json:"schedules,omitempty"`
-	Shards         []BackupShard    `json:"shards,omitempty"`  // only in a backup of format 2
-	Without        []string         `json:"without,omitempty"` // shards that were left out
+	Histories      []BackupHistory  `json:"histories,omitempty"` // Messages leaves theirs out
+	Shards         []BackupShard    `json:"shards,omitempty"`    // only in a backup of format 2
+	Without        []string         `json:"without,omitempty"`   // shards that were left out
 }
 
 // BackupShard is the section of a shard in a backup.
@@ -52,6 +53,16 @@ type BackupQueue struct {
 	Retrying  uint64 `json:"retrying"`
 	Parked    uint64 `json:"parked"`
 	Bytes     uint64 `json:"bytes"`
+	Shard     string `json:"shard,omitempty"` // only in a backup of format 2
+}
+
+// BackupHistory is a history in a backup.
+type BackupHistory struct {
+	Name      string `json:"name"`
+	Messages  uint64 `json:"messages"`
+	Bytes     uint64 `json:"bytes"`
+	Oldest    string `json:"oldest,omitempty"`
+	ForMillis uint64 `json:"for_ms"`
 	Shard     string `json:"shard,omitempty"` // only in a backup of format 2
 }
 

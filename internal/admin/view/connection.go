@@ -25,14 +25,15 @@ type Connection struct {
 	Name         string  `json:"name"`
 	User         string  `json:"user"`
 	Person       string  `json:"person,omitempty"` // with single sign-on
-	Door         string  `json:"door"`             // "" at a node with an older build
+	Door         string  `json:"door"`
+	Container    string  `json:"container,omitempty"` // only a client of AMQP 1.0 has this ID
 	Node         string  `json:"node"`
 	Addr         string  `json:"addr"`
 	Client       string  `json:"client"`
 	Since        string  `json:"since"` // RFC 3339
 	Sessions     int     `json:"sessions"`
 	Consumers    int     `json:"consumers"`
-	Channels     int     `json:"channels"` // of an AMQP client
+	Channels     int     `json:"channels"` // of an AMQP client; in AMQP 1.0, its links
 	Published    int     `json:"published"`
 	PublishSpeed float64 `json:"published_per_second"`
 	Handled
@@ -43,7 +44,7 @@ func ConnectionOf(i client.ConnectionInfo) Connection {
 	return Connection{
 		ID: i.ID, Name: i.Name, User: i.User, Person: i.Person, Door: i.Door, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: Time(i.Since),
 		Sessions: i.Sessions, Consumers: i.Consumers, Channels: i.Channels, Published: i.Published, PublishSpeed: i.PublishSpeed,
-		Handled: handledOf(i.Held, i.HeldSince, i.Workload),
+		Container: i.Container, Handled: handledOf(i.Held, i.HeldSince, i.Workload),
 	}
 }
 

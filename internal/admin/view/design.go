@@ -32,6 +32,7 @@ type Design struct {
 	Commands    []string        `json:"commands"`
 	Program     string          `json:"program"`
 	AMQP        []Step          `json:"amqp"`
+	History     *DesignHistory  `json:"history,omitempty"`
 	Try         *Try            `json:"try,omitempty"`
 }
 
@@ -43,6 +44,9 @@ func DesignOf(s *design.Setup, f *design.Forecast, choices []Choice) Design {
 		Busy: f.Busy, Capacity: f.Capacity, Throughput: s.Needs.Throughput, Wait: WaitOf(f.Wait), Outage: f.Backlog.Outage.Milliseconds(), Most: f.Backlog.Most,
 		Memory: f.Memory, Disk: f.Disk, Network: f.Network, Warnings: []DesignWarning{}, Commands: s.Commands(), Program: s.Program(),
 		DiskWrites: f.DiskWrites, Traffic: ZoneTraffic{volumeOf(f.Traffic.Spread), volumeOf(f.Traffic.AtLeader), volumeOf(f.Traffic.Subscription)},
+	}
+	if h := s.History(); h != nil {
+		v.History = &DesignHistory{h.Source, h.Messages, h.Disk, h.Memory}
 	}
 	if gone := f.Backlog.Gone.Milliseconds(); !f.Backlog.Grows {
 		v.Gone = &gone
@@ -57,6 +61,14 @@ func DesignOf(s *design.Setup, f *design.Forecast, choices []Choice) Design {
 		v.AMQP = append(v.AMQP, Step(step))
 	}
 	return v
+}
+
+// DesignHistory is the JSON of design.History.
+type DesignHistory struct {
+	Source   string `json:"source"`
+	Messages uint64 `json:"messages"`
+	Disk     uint64 `json:"disk_bytes"`   // of a node
+	Memory   uint64 `json:"memory_bytes"` // of a node
 }
 
 // ZoneTraffic is the JSON of design.Traffic.

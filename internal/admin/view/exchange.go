@@ -58,6 +58,7 @@ type Binding struct {
 	Arguments   Arguments `json:"arguments,omitempty"`
 	Owner       string    `json:"owner,omitempty"`
 	Stopped     bool      `json:"stopped,omitempty"`
+	NoQueue     bool      `json:"no_queue,omitempty"` // it is a subscription of SNS whose queue does not exist
 }
 
 // Arguments are those of a binding, as the text of a JSON object. They are in JSON as that object.
@@ -79,7 +80,7 @@ func (a *Arguments) UnmarshalJSON(data []byte) error {
 
 // BindingOf converts a binding.
 func BindingOf(b client.BindingInfo) Binding {
-	v := Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Owner: b.Owner, Stopped: b.Stopped}
+	v := Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Owner: b.Owner, Stopped: b.Stopped, NoQueue: b.NoQueue}
 	if len(b.Arguments) > 0 {
 		v.Arguments = Arguments(b.Arguments.String())
 	}

@@ -48,6 +48,14 @@ func fill(v reflect.Value, full bool) {
 		if full {
 			v.Set(reflect.ValueOf(time.Unix(1, 0).UTC()))
 		}
+	case v.Type() == reflect.TypeFor[Queue]():
+		q := v.Addr().Interface().(*Queue)
+		for _, part := range []any{&q.queueCounts, &q.info.Settings, &q.info.Rules, &q.queueDetails} {
+			fill(reflect.ValueOf(part).Elem(), full)
+		}
+		if full {
+			q.info.OwnerDetached, q.info.Dormant, q.info.Rules.DispatchQuota.Seconds = true, true, 60
+		}
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
 			fill(v.Field(i), full)

@@ -5,14 +5,14 @@ import "github.com/ferrymq/ferrymq/client"
 // Identity is the JSON of who a client is.
 type Identity struct {
 	User         string  `json:"user"`
-	Login        string  `json:"login,omitempty"` // none, token, certificate or oidc; missing from an older node
+	Login        string  `json:"login,omitempty"` // none, token, certificate or oidc
 	Person       string  `json:"person,omitempty"`
 	Subject      string  `json:"subject,omitempty"`
 	Issuer       string  `json:"issuer,omitempty"`
 	TokenID      string  `json:"token_id,omitempty"`
 	TokenExpires string  `json:"token_expires,omitempty"` // RFC 3339
 	WithoutUsers bool    `json:"without_users"`
-	Rights       *Rights `json:"rights,omitempty"` // missing from an older node
+	Rights       *Rights `json:"rights,omitempty"`
 	Node         string  `json:"node"`
 }
 

@@ -2,18 +2,22 @@ package view
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
-// Queue is the JSON of a queue.
+// Queue is the JSON of a queue. Its settings come from their table, and stand between the two groups of fields.
 type Queue struct {
+	queueCounts
+	info client.QueueInfo // has the settings
+	queueDetails
+}
+
+type queueCounts struct {
 	Name         string  `json:"name"`
 	AMQPName     string  `json:"amqp_name,omitempty"` // the name in its virtual host, if that is another one
 	ID           uint64  `json:"incarnation"`
@@ -43,14 +47,18 @@ type Queue struct {
 	DeadLetter   string  `json:"dead_letter_queue"`
 	OldestReady  string  `json:"oldest_ready,omitempty"` // RFC 3339
 	Breaker      Breaker `json:"breaker"`
-	Settings
-	Options
+}
+
+type queueDetails struct {
 	TenantWeights map[string]int    `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
 	Drops         map[string]uint64 `json:"drops,omitempty"`          // by reason; only of a single queue
 	Subscription  *Subscription     `json:"subscription,omitempty"`
 	Unapplied     uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
 
 	Limits []client.QueueLimit `json:"limits,omitempty"`
+
+	History *History `json:"history,omitempty"` // only if it is one
+	Replay  *Replay  `json:"replay,omitempty"`  // the last one into it
 
 	// Only with a dead-letter target, or for the owner a dead-letter exchange:
 	DeadLetterTarget string `json:"dead_letter_target,omitempty"`
@@ -69,32 +77,6 @@ type Queue struct {
 	// Only in a cluster with shards:
 	Shard      string `json:"shard,omitempty"`
 	Durability string `json:"durability,omitempty"`
-}
-
-// Settings is the JSON of a queue's settings, with durations in milliseconds.
-type Settings struct {
-	MaxMessages     uint64 `json:"max_messages"`
-	MaxBytes        uint64 `json:"max_bytes"`
-	Overflow        string `json:"overflow"`
-	FailureLimit    int    `json:"failure_limit"` // -1: unlimited
-	LeaseMillis     int64  `json:"lease_ms"`
-	DLQMessages     uint64 `json:"dlq_max_messages"`
-	DLQBytes        uint64 `json:"dlq_max_bytes"`
-	TTLMillis       int64  `json:"ttl_ms"`
-	ExpiredToDLQ    bool   `json:"expired_to_dlq"`
-	Retry           string `json:"retry"`
-	RetryBaseMillis int64  `json:"retry_base_ms"`
-	RetryMaxMillis  int64  `json:"retry_max_ms"`
-	RetryFactor     int    `json:"retry_factor"`
-	StarvationGuard int    `json:"starvation_guard"` // -1: off
-	GroupFailure    string `json:"group_failure"`
-	GroupBatch      int    `json:"group_batch"`
-	Exclusive       bool   `json:"exclusive"`
-	Fair            bool   `json:"fair"`
-	DedupMillis     int64  `json:"dedup_window_ms"`
-	DedupCapacity   int    `json:"dedup_capacity"`
-	DispatchRate    int    `json:"dispatch_rate"`
-	DispatchBurst   int    `json:"dispatch_burst"`
 }
 
 // Subscription is the JSON of the additional settings of a subscription.
@@ -118,8 +100,18 @@ func QueueOf(q client.QueueInfo) Queue {
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady), Limits: q.Limits(),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner,
-		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings), Options: optionsOf(&q),
+		Breaker: BreakerOf(q.Breaker), info: q,
 		Shard: q.Shard, Durability: durabilityOf(q.Shard, q.Durability),
+	}
+	// AMQP has no name for a dead-letter queue.
+	if name := vhost.Original(q.Name, map[string]string{vhost.NameLabel: q.AMQPName}); name != q.Name && q.DeadLetter != "" {
+		v.AMQPName = name
+	}
+	if q.History != nil {
+		v.History = new(HistoryOf(*q.History))
+	}
+	if q.Replay != nil {
+		v.Replay = new(ReplayOf(*q.Replay))
 	}
 	if q.Topic != "" {
 		v.Subscription = &Subscription{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
@@ -127,42 +119,23 @@ func QueueOf(q client.QueueInfo) Queue {
 	return v
 }
 
-// AMQPNameOf returns Queue.AMQPName. For a name with a hash, it asks an older node for the labels.
-func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts ...client.ReadOption) (_ string, err error) {
-	labels := map[string]string{vhost.NameLabel: q.AMQPName}
-	if vhost.IsHashed(q.Name) && q.AMQPName == "" {
-		labels, err = c.QueueLabels(ctx, q.Name, opts...)
-	}
-	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrUnsupported) {
-		return "", nil // it was deleted meanwhile, or the cluster has no labels yet
-	}
-	// AMQP has no name for a dead-letter queue.
-	if name := vhost.Original(q.Name, labels); err == nil && name != q.Name && q.DeadLetter != "" {
-		return name, nil
-	}
-	return "", err
-}
-
 // AddDeclaration adds what only the declaration of an AMQP queue says.
 func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, info *client.QueueInfo, opts ...client.ReadOption) error {
-	if v.Options == (Options{}) && info.AMQPDeclaration == "" { // a cluster without options has no labels
+	if info.Rules == (client.QueueRules{}) && info.AMQPDeclaration == "" { // a cluster without options has no labels
 		return nil
 	}
 	labels, err := c.QueueLabels(ctx, v.Name, opts...)
-	v.AtLeastOnce = v.DeadLetterExchange != nil && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
+	v.AtLeastOnce = info.Rules.DeadLetterRoute.Set && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
 	policies := declaration.PolicyOf(labels)
 	v.Policy, v.OperatorPolicy, v.FromPolicy = policies.Policy, policies.Operator, declaration.FromPolicy(info, labels)
-	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
+	v.WithoutEffect = declaration.WithoutEffect(labels, info.Rules.DeadLetterRoute.Set)
 	v.ConsumerTimeoutMs = declaration.TimeoutOf(labels).Milliseconds()
 	v.PolicyWarnings = declaration.QueueWarnings(ctx, c, info, labels, opts...)
 	return err
 }
 
-// DropsOf converts the result of Conn.Drops, for Queue.Drops. A cluster that does not count them yet has none.
+// DropsOf converts the result of Conn.Drops, for Queue.Drops.
 func DropsOf(drops []client.DropInfo, err error) (map[string]uint64, error) {
-	if errors.Is(err, client.ErrUnsupported) {
-		return nil, nil
-	}
 	counts := map[string]uint64{}
 	for _, d := range drops {
 		counts[d.Reason.String()] += d.Messages
@@ -180,20 +153,4 @@ func WeightsOf(tenants iter.Seq2[client.TenantInfo, error]) (map[string]int, err
 		weights[t.Name] = t.Weight
 	}
 	return weights, nil
-}
-
-func settingsOf(s client.QueueSettings) Settings {
-	q := settings.Queue{QueueSettings: s}
-	return Settings{
-		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: q.Text("overflow"),
-		FailureLimit: s.FailureLimit, LeaseMillis: s.Lease.Milliseconds(),
-		DLQMessages: s.DLQMessages, DLQBytes: s.DLQBytes,
-		TTLMillis: s.TTL.Milliseconds(), ExpiredToDLQ: s.ExpiredDead,
-		Retry: q.Text("retry"), RetryBaseMillis: s.Retry.Base.Milliseconds(),
-		RetryMaxMillis: s.Retry.Max.Milliseconds(), RetryFactor: s.Retry.Factor,
-		StarvationGuard: s.StarvationGuard, GroupFailure: q.Text("group-failure"),
-		GroupBatch: s.GroupBatch, Exclusive: s.Exclusive, Fair: s.Fair,
-		DedupMillis: s.Dedup.Milliseconds(), DedupCapacity: s.DedupCapacity,
-		DispatchRate: s.DispatchRate, DispatchBurst: s.DispatchBurst,
-	}
 }

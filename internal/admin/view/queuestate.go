@@ -1,19 +1,25 @@
 package view
 
-import "github.com/ferrymq/ferrymq/client"
+import "github.com/ferrymq/ferrymq/internal/admin/health"
 
-// State returns the first reason why the queue delivers nothing, or "running".
-func (q Queue) State() string {
-	switch {
-	case q.Subscription != nil && q.Subscription.Stopped:
-		return "stopped"
-	case q.Paused:
-		return "paused"
-	case q.Breaker.State == client.BreakerOpen.String():
-		return "breaker open"
+const running = "running"
+
+// StateText returns the state of a queue for a table. A command does not look for all signs of trouble, so it does
+// not claim that a queue works.
+func StateText(q health.Queue) string {
+	if s := q.State(); s != health.Works && s != health.Empty {
+		return string(s)
 	}
-	return "running"
+	return running
 }
 
-// Waiting returns the messages that are scheduled, or wait for a retry or for room in the dead-letter queue.
-func (q Queue) Waiting() uint64 { return q.Scheduled + q.Retrying + q.Parked }
+// jsonState returns one of the four states that programs know.
+func jsonState(q health.Queue) string {
+	switch s := q.Obstacle(); {
+	case q.Stopped:
+		return string(health.Stopped)
+	case s == health.Paused, s == health.BreakerOpen:
+		return string(s)
+	}
+	return running
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 )
 
 // Shard is the JSON of a shard.
@@ -22,7 +23,6 @@ type Shard struct {
 	Voters      []string `json:"voters"`
 	Names       []string `json:"names"`
 	MemoryNames []string `json:"memory_names"` // assigned only for a memory queue or topic
-	Users       []string `json:"users"`
 
 	Waits map[string]string `json:"waits,omitempty"` // by node: what it lacks for its replica
 }
@@ -35,7 +35,7 @@ func ShardsOf(all []client.ShardInfo) []Shard {
 			Name: s.Name, Group: s.Group, Family: s.Family, Durability: s.Durability.String(), State: string(s.State),
 			Generation: s.Generation, Leader: s.Leader, Behind: s.Behind, Replicas: s.Replicas,
 			Nodes: listOf(s.Nodes), Leaving: listOf(s.Leaving), Voters: listOf(s.Voters),
-			Names: listOf(s.Names), MemoryNames: listOf(s.MemoryNames), Users: listOf(s.Users), Waits: s.Waits,
+			Names: listOf(s.Names), MemoryNames: listOf(s.MemoryNames), Waits: s.Waits,
 		})
 	}
 	return views
@@ -73,7 +73,7 @@ func NodesOf(l client.ShardLayout, info client.ClusterInfo) (nodes []Node) {
 			if slices.Contains(s.Nodes, n.Name) || slices.Contains(s.Leaving, n.Name) {
 				v.Replicas = append(v.Replicas, s.Name)
 			}
-			v.addGroup(s.Name, GroupOfShard(info, s))
+			v.addGroup(s.Name, health.GroupOfShard(info, s))
 		}
 		nodes = append(nodes, v)
 	}
@@ -95,15 +95,6 @@ func (n *Node) addGroup(shard string, g client.GroupInfo) {
 			n.Unhealthy = append(n.Unhealthy, shard)
 		}
 	}
-}
-
-// GroupOfShard returns the status of a shard's Raft group. If info lacks it, the result has only
-// the leader.
-func GroupOfShard(info client.ClusterInfo, s client.ShardInfo) client.GroupInfo {
-	if i := slices.IndexFunc(info.Groups, func(g client.GroupInfo) bool { return g.Group == s.Group }); i >= 0 {
-		return info.Groups[i]
-	}
-	return client.GroupInfo{Group: s.Group, Shard: s.Name, Leader: s.Leader}
 }
 
 // LayoutChange is the JSON of a change of shards, or of moves of their replicas.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
@@ -29,6 +30,7 @@ type TopQueue struct {
 	Name  string `json:"name"`
 	Title string `json:"title,omitempty"` // its name and vhost in AMQP, if that is not Name
 	State string `json:"state"`
+	Shown string `json:"-"` // the state in the table, which has more values
 	Shard string `json:"shard,omitempty"`
 	TopFigures
 
@@ -54,12 +56,11 @@ type TopRates struct {
 }
 
 // TopQueueOf converts a queue, without rates.
-func TopQueueOf(info client.QueueInfo) TopQueue {
-	q := QueueOf(info)
-	title := vhost.Title(info.Name, info.AMQPName)
-	if title == info.Name {
+func TopQueueOf(q health.Queue) TopQueue {
+	title := vhost.Title(q.Name, q.AMQPName)
+	if title == q.Name {
 		title = ""
 	}
-	return TopQueue{Name: q.Name, Title: title, State: q.State(), Shard: q.Shard, Limits: q.Limits, TopFigures: TopFigures{
-		Ready: q.Ready, Leased: q.Leased, Waiting: q.Waiting(), Bytes: q.Bytes, Consumers: q.Consumers - q.Detached}}
+	return TopQueue{Name: q.Name, Title: title, State: jsonState(q), Shown: StateText(q), Shard: q.Shard, Limits: q.Limits(),
+		TopFigures: TopFigures{Ready: q.Ready, Leased: q.Leased, Waiting: q.Waiting(), Bytes: q.Bytes, Consumers: q.Connected()}}
 }

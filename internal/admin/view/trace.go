@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/search"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -21,6 +22,8 @@ type Trace struct {
 	FromIndex uint64   `json:"from_index"`
 	From      string   `json:"from,omitempty"`
 	Gaps      []string `json:"gaps,omitempty"` // what is left out, in words
+
+	Kept []Held `json:"kept,omitempty"` // in histories
 
 	// Only if the queues were searched too:
 	Held     []Held    `json:"held,omitempty"`
@@ -35,7 +38,7 @@ type Held struct {
 
 // Searched says how much of the queues a search has read. It counts no empty queues.
 type Searched struct {
-	AllQueues     bool   `json:"all_queues"` // otherwise the dead letters
+	AllQueues     bool   `json:"all_queues"` // otherwise the dead letters and the histories
 	Complete      bool   `json:"complete"`
 	Queues        int    `json:"queues"`
 	QueuesTotal   int    `json:"queues_total"`
@@ -49,6 +52,9 @@ func SearchOf(id string, r *search.Result) Trace {
 	v.Gaps = append(v.Gaps, r.Gaps()...)
 	for i := range r.Held {
 		v.Held = append(v.Held, Held{r.Held[i].Queue, BrowsedOf(&r.Held[i].BrowsedMessage)})
+	}
+	for i := range r.Kept {
+		v.Kept = append(v.Kept, Held{client.HistoryName(r.Kept[i].Source), BrowsedOf(&r.Kept[i].BrowsedMessage)})
 	}
 	if c := r.Coverage; c != nil {
 		v.Searched = &Searched{AllQueues: c.AllQueues, Complete: c.Next == nil && c.Denied == 0 && len(c.Failures) == 0,
@@ -155,10 +161,9 @@ var eventTexts = map[[2]string]string{
 // label names an exchange without its vhost.
 func EventText(e client.TraceEvent, title, label func(native string) string) string {
 	text := e.Detail
-	switch rest, routed := strings.CutPrefix(text, "through exchange "); {
-	case e.Kind == api.TracePublished && routed:
-		exchange, _, _ := strings.Cut(rest, " ")
-		text = "through exchange " + label(exchange) + rest[len(exchange):]
+	switch {
+	case e.Exchange != "":
+		text = transport.RouteText(label(e.Exchange), e.RoutingKey)
 	case e.Kind == api.TraceMoved:
 		text = "to " + title(text)
 	case e.Kind == api.TraceDead:

@@ -1,6 +1,6 @@
 // Package view defines the JSON in which FerryMQ describes queues, messages, clients and the cluster
 // to programs, and converts the types of the Go client to it. `ferry -o json` prints it, and the HTTP
-// door sends it. settings.go checks the settings that users give to both.
+// door sends it. settings.go adds the settings of a queue from their table.
 //
 // Programs rely on the names of the fields: one may be added, but none renamed or removed. Times are
 // in RFC 3339 and UTC, and names that end in _ms are milliseconds.

@@ -24,7 +24,7 @@ var examples = []command.Command{
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
 	&command.Reply{}, &command.Await{}, &command.AccessSet{}, &command.Certificates{}, &command.PoliciesDone{}, &command.LayoutSet{}, &command.Copy{}, &command.Take{},
 	&command.Route{}, &command.Schedule{}, &command.ScheduleTick{}, &command.ProcessEnded{}, &command.Pace{}, &command.Brake{},
-	&command.ExchangeCreate{}, &command.ExchangeRelabel{}, &command.ExchangeDelete{}, &command.Bind{}, &command.Unbind{},
+	&command.ExchangeCreate{}, &command.ExchangeRelabel{}, &command.ExchangeDelete{}, &command.Bind{}, &command.Unbind{}, &command.Keep{}, &command.Replay{},
 }
 
 // The conversion keeps every field of a command, so that two logs that differ
@@ -70,6 +70,9 @@ func fill(v reflect.Value) {
 		}
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0))
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem())
 	case reflect.Array:
 		v.Index(0).SetUint(1)
 	default:

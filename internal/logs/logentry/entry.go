@@ -109,7 +109,7 @@ func traffic(x command.Command) (c logjson.Command) {
 		c.Items = items(x.Items)
 	case *command.Commit:
 		c = numbered(&x.OpHeader)
-		c.Items = items(x.Settles)
+		c.Items, c.Step = items(x.Settles), x.Replay
 		for _, p := range x.Publishes {
 			convert := messages
 			if p.Routed() {
@@ -129,6 +129,7 @@ func traffic(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.Queue, c.NoAck, c.LeaseMillis = x.Consumer, x.Queue, x.NoAck, x.LeaseMillis
 		c.CreditMessages, c.CreditBytes, c.Concurrency, c.Sole = x.CreditMessages, x.CreditBytes, x.Concurrency, x.Sole
+		c.Priority, c.Grows = x.Priority, x.Grows
 	case *command.SetCredit:
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.CreditMessages, c.CreditBytes = x.Consumer, x.CreditMessages, x.CreditBytes
@@ -157,7 +158,7 @@ var (
 	actions = [...]string{api.ActionAck: "ack", api.ActionNack: "nack", api.ActionReject: "reject", api.ActionExtend: "extend", api.ActionForward: "forward",
 		api.ActionHold: "hold"}
 	reasons = [...]string{api.ReasonMessage: "message", api.ReasonDownstream: "downstream", api.ReasonShutdown: "shutdown",
-		api.ReasonUnstarted: "unstarted", api.ReasonAbandoned: "abandoned", api.ReasonLeft: "left"}
+		api.ReasonUnstarted: "unstarted", api.ReasonAbandoned: "abandoned", api.ReasonLeft: "left", api.ReasonReleased: "released"}
 	causes = [...]string{command.DetachConnection: "connection", command.DetachNodeLost: "node"}
 
 	amendments = [...]string{api.AmendDelete: "delete", api.AmendMove: "move", api.AmendRequeue: "requeue",

@@ -162,10 +162,10 @@ func administration(x command.Command) (c logjson.Command) {
 		c.Exchange, c.IfUnused = x.Name, x.IfUnused
 	case *command.Bind:
 		c = numbered(&x.OpHeader)
-		c.Binding = binding(x.Binding)
+		c.Binding, c.If = binding(x.Binding), x.If
 	case *command.Unbind:
 		c = numbered(&x.OpHeader)
-		c.Binding = binding(x.Binding)
+		c.Binding, c.If = binding(x.Binding), x.If
 	case *command.Schedule:
 		c = numbered(&x.OpHeader)
 		c.Action, c.Schedule = x.Action.String(), new(x.Schedule)
@@ -176,6 +176,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.Amend:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.To, c.AtMillis, c.Reset, c.DedupIDs = x.Queue, x.To, x.AtMillis, x.Reset, x.DedupIDs
+		c.Priorities = x.Priorities
 		c.Action = named(amendments[:], uint8(x.Action))
 		if len(x.Record) > 0 {
 			c.Messages = messages(wire.AppendBytes(nil, x.Record), 1)
@@ -183,6 +184,12 @@ func administration(x command.Command) (c logjson.Command) {
 		for _, t := range x.Items {
 			c.Targets = append(c.Targets, logjson.Target{Place: t.Place, Index: t.Index, Position: t.Position})
 		}
+	case *command.Keep:
+		c = numbered(&x.OpHeader)
+		c.History, c.RoomBytes, c.RoomMemory = new(x.Settings), x.Room.Bytes, x.Room.Memory
+	case *command.Replay:
+		c = numbered(&x.OpHeader)
+		c.Queue, c.Action, c.Replay, c.Step = x.Queue, x.Action.String(), new(x.Replay), new(x.Step)
 	case *command.Breaker:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Action = x.Queue, named(breakerActions[:], uint8(x.Action))

@@ -19,7 +19,7 @@ func routedMessages(all []byte, count uint32) logjson.Messages {
 		a.Read(string(address))
 		records = wire.AppendBytes(records, record)
 		addresses = append(addresses, logjson.Address{Exchange: a.Exchange, Keys: a.Keys, Except: a.Except,
-			DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter})
+			DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter, Mark: a.Mark.String(), Checksum: a.Checksum})
 	}
 	converted := messages(records, count)
 	converted.Addresses = addresses

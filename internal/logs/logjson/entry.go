@@ -40,7 +40,9 @@ type Command struct {
 	Consumer       uint32             `json:"consumer,omitempty"`
 	NoAck          bool               `json:"noack,omitempty"`
 	Sole           bool               `json:"sole,omitempty"`
-	CreditMessages uint32             `json:"credit,omitempty"`
+	Priority       int64              `json:"priority,omitempty"` // of a consumer
+	Grows          bool               `json:"grows,omitempty"`
+	CreditMessages uint32             `json:"credit,omitempty"` // as in the command: 4294967295 is api.NoCredit
 	CreditBytes    uint32             `json:"credit_bytes,omitempty"`
 	Concurrency    uint32             `json:"concurrency,omitempty"`
 	LeaseMillis    uint32             `json:"lease,omitempty"`       // consume, take
@@ -61,6 +63,7 @@ type Command struct {
 	Exchange       string             `json:"exchange,omitempty"`
 	Properties     *api.Exchange      `json:"properties,omitempty"` // exchangecreate
 	Binding        *api.Binding       `json:"binding,omitempty"`
+	If             string             `json:"if,omitempty"`
 	Schedule       *api.Schedule      `json:"schedule,omitempty"` // without its record, which is in Messages
 	Ticks          []Tick             `json:"ticks,omitempty"`
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
@@ -77,11 +80,12 @@ type Command struct {
 	IfUnused       bool               `json:"if_unused,omitempty"`
 	IfNoneWaiting  bool               `json:"if_none_waiting,omitempty"`
 	Paused         bool               `json:"paused,omitempty"`
-	Action         string             `json:"action,omitempty"`    // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
-	To             string             `json:"to,omitempty"`        // amend
-	AtMillis       int64              `json:"at,omitempty"`        // amend
-	Reset          bool               `json:"reset,omitempty"`     // amend
-	DedupIDs       []byte             `json:"dedup_ids,omitempty"` // amend: hashes, for a queue with unique jobs
+	Action         string             `json:"action,omitempty"`     // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
+	To             string             `json:"to,omitempty"`         // amend
+	AtMillis       int64              `json:"at,omitempty"`         // amend
+	Reset          bool               `json:"reset,omitempty"`      // amend
+	DedupIDs       []byte             `json:"dedup_ids,omitempty"`  // amend: hashes, for a queue with unique jobs
+	Priorities     []byte             `json:"priorities,omitempty"` // amend: for a queue with priorities above 31
 	Targets        []Target           `json:"targets,omitempty"`
 	Group          string             `json:"group,omitempty"`  // groupresume
 	Tenant         string             `json:"tenant,omitempty"` // tenantweight
@@ -100,6 +104,11 @@ type Command struct {
 	Widened        []uint64           `json:"widened,omitempty"`      // brake: IDs of queues
 	Polled         bool               `json:"polled,omitempty"`       // request: a worker polls its queue
 	Version        uint16             `json:"version,omitempty"`      // version: new machine version
+
+	History    *api.HistorySettings `json:"history,omitempty"`     // keep
+	RoomMemory uint64               `json:"room_memory,omitempty"` // keep
+	Replay     *api.Replay          `json:"replay,omitempty"`
+	Step       *api.ReplayStep      `json:"step,omitempty"` // replay, commit
 
 	User       string `json:"user,omitempty"`        // open, attach, certificates
 	Allowed    bool   `json:"allowed,omitempty"`     // certificates
@@ -138,6 +147,9 @@ type Address struct {
 
 	DelayIfDelayed bool `json:"delay_if_delayed,omitempty"`
 	DeadLetter     bool `json:"dead_letter,omitempty"`
+
+	Mark     string `json:"mark,omitempty"` // see routed.Mark
+	Checksum uint64 `json:"checksum,omitempty"`
 }
 
 // Publishing are the messages that a commit publishes to one queue or topic.

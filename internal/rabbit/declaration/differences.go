@@ -25,7 +25,8 @@ func lacksPolicies(x *access.Extras, q *client.QueueInfo, labels map[string]stri
 	}
 	c, _ = skipKeys(q, labels, c)
 	has := PolicyOf(labels)
-	return c.Policy != has.Policy || c.Operator != has.Operator || !c.SameKeys(has)
+	d, _ := inLabels(labels)
+	return c.Policy != has.Policy || c.Operator != has.Operator || !c.SameKeys(has) || d.lacksPolicyKey(vhost.Of(q.Name), q.Options().DeadLetterRoute)
 }
 
 // syncAdvice says how the queues and exchanges of a virtual host get their policies.
@@ -52,7 +53,7 @@ func Differences(ctx context.Context, conn *client.Conn, v vhost.Name) (warnings
 	}
 	prefix, partial := cmp.Or(v, vhost.Default).Prefix(), client.MissingShards(new([]string))
 	wanted := func(native string) bool { return v == "" || v.Has(native) }
-	err = eachSelected(ctx, conn, prefix, wanted, outdated(&x, &access.Extras{}, 0), func(q *client.QueueInfo, labels map[string]string) error {
+	err = eachSelected(ctx, conn, prefix, wanted, outdated(&x, &access.Extras{}, api.VersionServed), func(q *client.QueueInfo, labels map[string]string) error {
 		if _, err := policy.ForLabels(&x, q.Name, labels, false); err != nil { // each further try would take seconds
 			return err
 		}
@@ -64,17 +65,22 @@ func Differences(ctx context.Context, conn *client.Conn, v vhost.Name) (warnings
 	if err != nil {
 		return nil, err
 	}
-	for e, err := range conn.Exchanges(ctx, prefix, partial) {
-		var u *Update
-		if err == nil && wanted(e.Name) && e.Alternate != api.HiddenName {
-			u, err = exchangeUpdate(former, &x, e)
+	standard, warnings, err := possibleAlternates(ctx, conn, &x, prefix, wanted)
+	if err != nil {
+		return nil, err
+	}
+	err = standard.eachExchange(ctx, conn, prefix, new([]string), func(e client.ExchangeInfo) error {
+		if !wanted(e.Name) || e.Alternate == api.HiddenName {
+			return nil
 		}
-		if err != nil {
-			return nil, err
-		}
+		u, err := standard.update(former, &x, e)
 		if u != nil && u.Exchange.Alternate != e.Alternate {
 			add("exchange", e.Name, e.Labels)
 		}
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	for g, t := range found {
 		warnings = append(warnings, fmt.Sprintf("the current policies have not reached %s, such as %q: %s", api.Count(t.queues, g.kind), t.example, syncAdvice(g.vhost)))

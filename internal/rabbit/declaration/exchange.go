@@ -86,11 +86,11 @@ func (d Declaration) CompareExchange(x Resource, existing client.Exchange) error
 		_, given := d.entries.Get(a.name)
 		return !given && find(hashArguments, a.name) != nil
 	})
-	return d.compare(x, compared, ofExisting(existing))
+	return d.compare(x, compared, ofExisting(x.Native, existing))
 }
 
 // ofExisting returns how an exchange was declared. A standard or native one counts as durable.
-func ofExisting(e client.Exchange) Declaration {
+func ofExisting(native string, e client.Exchange) Declaration {
 	if d, ok := inLabels(e.Labels); ok {
 		return d
 	}
@@ -105,7 +105,7 @@ func ofExisting(e client.Exchange) Declaration {
 	if e.HashProperty != "" {
 		d = d.with(argHashProperty, table.Text(e.HashProperty))
 	}
-	if e.Alternate != "" {
+	if _, standard := api.StandardExchange(native); e.Alternate != "" && !standard { // a standard one has it from a policy
 		d = d.with(argAlternate, table.Text(vhost.Original(e.Alternate, nil)))
 	}
 	return d

@@ -30,7 +30,7 @@ func ReadFormer(ctx context.Context, conn *client.Conn, stored *access.Extras) (
 	var changes []api.PolicyChange
 	id, err := conn.Identity(ctx)
 	if err == nil && (id.WithoutUsers || (id.Rights != nil && id.Rights.Admin)) {
-		changes, err = conn.UnfinishedPolicies(ctx, client.Stale())
+		changes, err = conn.Internal().UnfinishedPolicies(ctx, client.Stale())
 	}
 	return newFormer(stored, changes), err
 }
@@ -54,7 +54,7 @@ func (f Former) GaveAlternate(native string, e client.Exchange) bool {
 	if e.Alternate == "" {
 		return false
 	}
-	if give(f.stored.Policies...) {
+	if _, standard := api.StandardExchange(native); standard || give(f.stored.Policies...) {
 		return true
 	}
 	for _, c := range slices.Backward(f.unfinished) {

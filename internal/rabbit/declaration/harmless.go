@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -25,7 +26,7 @@ type keyRule struct {
 }
 
 // keyRules has each key for queues once. A key comes after those that can make its change harmless.
-var keyRules = []keyRule{
+var keyRules = withOtherSettings([]keyRule{
 	{[]string{policy.TTL}, func(was, next *settings.Queue) bool { return lowers(was.TTL, next.TTL) || next.MinAge < was.MinAge }},
 	{[]string{policy.Expires}, func(was, next *settings.Queue) bool { return lowers(was.ExpiresAfter, next.ExpiresAfter) }},
 	{[]string{"dlq-ttl"}, func(was, next *settings.Queue) bool { return lowers(was.DeadLetterTTL, next.DeadLetterTTL) }},
@@ -54,7 +55,6 @@ var keyRules = []keyRule{
 		burst := cmp.Or(next.DispatchBurst, max(1, next.DispatchRate/10))
 		return next.Rate().Below(was.Rate()) || (next.DispatchRate > 0 && burst < was.DispatchBurst)
 	}},
-	{[]string{policy.TenantMaxLeased}, func(was, next *settings.Queue) bool { return lowers(was.TenantMaxLeased, next.TenantMaxLeased) }},
 
 	// A duplicate is confirmed and dropped.
 	{windowKeys, func(was, next *settings.Queue) bool {
@@ -66,6 +66,23 @@ var keyRules = []keyRule{
 
 	{slices.Concat(policy.RetryKeys, []string{"retry", "retry-base", "retry-max", "retry-factor", "breaker", policy.Fair}),
 		func(_, _ *settings.Queue) bool { return false }},
+})
+
+// withOtherSettings adds a rule for each setting of policies that has none. Any change of it needs a command, except
+// that a limit is raised or removed.
+func withOtherSettings(rules []keyRule) []keyRule {
+	for _, s := range settings.All {
+		if !s.InPolicies() || slices.ContainsFunc(rules, func(r keyRule) bool { return slices.Contains(r.keys, s.Flag) }) {
+			continue
+		}
+		rules = append(rules, keyRule{[]string{s.Flag}, func(was, next *settings.Queue) bool {
+			if s.Policy.Limit && s.Kind == settingtable.Count {
+				return lowers(s.Get(was).(uint64), s.Get(next).(uint64))
+			}
+			return s.Get(was) != s.Get(next)
+		}})
+	}
+	return rules
 }
 
 // lowers reports whether a limit is added or lowered. Only a positive value is a limit.

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -25,11 +26,11 @@ func TestEveryKeyHasARuleForTheLeader(t *testing.T) {
 // checkPart changes the policy of a quorum queue, and compares the keys that the leader gives it.
 func checkPart(t *testing.T, from, to, want string, updates ...func(*settings.Queue)) {
 	t.Helper()
-	const version = 7
+	const version = api.VersionServed
 	choose := func(keys string) policy.Choice {
 		p := access.Policy{Vhost: "/", Name: "p", Definition: []byte("{" + keys + "}")}
 		require.NoError(t, CheckPolicy(p))
-		c, err := policy.Choose(&access.Extras{Policies: []access.Policy{policy.ToStore(p, version)}}, "/", policy.Quorum, "q")
+		c, err := policy.Choose(&access.Extras{Policies: []access.Policy{policy.ToStore(p)}}, "/", policy.Quorum, "q")
 		require.NoError(t, err)
 		return c
 	}

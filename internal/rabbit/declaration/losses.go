@@ -162,8 +162,7 @@ func (t *Tally) AddDropping(u *Update, final *client.QueueOptions) {
 	case hasRouted:
 		t.add(u.queueName(), "will have no dead-letter exchange, and delete rejected and expired messages")
 	case hasKept:
-		key, value := policy.KeepingKey(u.version)
-		t.add(u.queueName(), fmt.Sprintf("will delete the rejected messages from now on: to go on keeping them, give a policy the key %q:%s", key, value.String()))
+		t.add(u.queueName(), fmt.Sprintf("will delete the rejected messages from now on: to go on keeping them, give a policy the key %q:true", policy.KeepRejected))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -144,17 +145,18 @@ func (d Declaration) relabel(labels map[string]string, next Declaration) map[str
 var routeFlags = []string{settings.Target.Flag, settings.Exchange.Flag, settings.Key.Flag}
 
 // ChangePolicy returns the settings and labels of a queue with another policy, and the flags of the settings
-// that this names. A dead-letter exchange from an argument stays as it is, with its key: an administrator
-// who set it again would lend it their rights. So does a target or exchange from an update of the queue.
+// that this names. A dead-letter exchange from an argument stays, and gets only the policy's key. A target,
+// exchange or key from an update of the queue stays too.
 // policy.SettingKeys replace no value from such an update, which their removal could not bring back.
 // version is the machine version of the cluster.
 func ChangePolicy(native string, q settings.Queue, c policy.Choice, version int) (_ settings.Queue, flags []string) {
 	d, _ := inLabels(q.Labels)
 	next, v := d.WithPolicy(c), vhost.Of(native)
-	if q.Exclusive && (version >= waitForRetryVersion || d.flag(fieldWaits)) {
+	if q.Exclusive {
 		next = next.withOrder()
 	}
-	if next.entries.String() == d.entries.String() {
+	addsKey := version >= policy.RouteKeyVersion && next.lacksPolicyKey(v, q.DeadLetterRoute)
+	if next.entries.String() == d.entries.String() && !addsKey {
 		return q, nil
 	}
 	q.Labels = d.relabel(q.Labels, next)
@@ -173,7 +175,7 @@ func ChangePolicy(native string, q settings.Queue, c policy.Choice, version int)
 		return s.Get(&q) != s.Get(&from) && s.Get(&q) == s.Stored(&q) // a file may have left it out
 	}
 	ownWindow := slices.ContainsFunc(windowKeys, isOwn)
-	for _, s := range settings.For(settings.Queues) {
+	for _, s := range settings.For(settingtable.Queues) {
 		was := s.Get(&from)
 		own := isOwn(s.Flag)
 		if slices.Contains(windowKeys, s.Flag) {
@@ -189,11 +191,27 @@ func ChangePolicy(native string, q settings.Queue, c policy.Choice, version int)
 	if q.DispatchRate > 0 && slices.Contains(flags, "dispatch-rate") {
 		flags = append(flags, "dispatch-burst") // else a burst of a tenth would follow the rate
 	}
-	// A declared exchange keeps its route, because a change would make the administrator its owner.
-	if _, own := d.entries.Get(argDeadExchange); !own && !updated && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute) {
+	_, ownExchange := d.entries.Get(argDeadExchange)
+	follows := !updated && (!ownExchange || (version >= policy.RouteKeyVersion && q.DeadLetterRoute != nil))
+	if addsKey || (follows && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute)) {
 		q.DeadLetterRoute, flags = to.DeadLetterRoute, append(flags, routeFlags...)
 	}
 	return q, flags
+}
+
+// hasPolicyKey reports whether a policy adds a routing key to the queue's own dead-letter exchange.
+func (d Declaration) hasPolicyKey() bool {
+	_, ownExchange := d.entries.Get(argDeadExchange)
+	_, ownKey := d.entries.Get(argDeadKey)
+	_, hasKey := d.text(argDeadKey)
+	return ownExchange && !ownKey && hasKey
+}
+
+// lacksPolicyKey reports whether a route is the declared exchange without that key. Before policy.RouteKeyVersion,
+// a queue has got the key only into its label.
+func (d Declaration) lacksPolicyKey(v vhost.Name, route *client.DeadLetterRoute) bool {
+	exchange, _ := d.text(argDeadExchange)
+	return d.hasPolicyKey() && route != nil && route.Key == nil && route.Exchange == v.Map(exchange)
 }
 
 // limitFlags are the settings for the keys of policy.OperatorLimits.

@@ -14,7 +14,7 @@ import (
 )
 
 // This file reads policy.SettingKeys with the table of settings. A label has them in their own field, before
-// the other fields of policies. A client of 0.4.0 rewrites only those, so it leaves these as they are.
+// the other fields of policies.
 
 // maxSettingBytes bounds the text of a value, so that all fit into the label.
 const maxSettingBytes = 32
@@ -81,13 +81,10 @@ func (d Declaration) withSettings(q settings.Queue) settings.Queue {
 	return next
 }
 
-// waitForRetryVersion is the first machine version with the setting wait-for-retry.
-const waitForRetryVersion = 6
-
 // withOrder returns the declaration of an exclusive queue. If the key retry of its policy delays failed messages,
 // the queue waits for them. A delayed retry lets other messages pass, as in RabbitMQ.
 //
-// The field is the first of the label, and is no key. So a client of 0.5.0 leaves it as it is, and need not be refused.
+// The field is the first of the label, and is no key.
 func (d Declaration) withOrder() Declaration {
 	if d.retry().Kind == client.RetryImmediate && d.Settings().Retry.Kind != client.RetryImmediate {
 		d.entries = slices.Concat(table.Table{}.With(fieldWaits, table.Bool(true)), d.entries)

@@ -27,9 +27,6 @@ const streamProbe = "nsb.v2.verify-stream-flag-enabled"
 // QuorumDeliveryLimit is the x-delivery-limit of a quorum queue that names none, as in RabbitMQ 4.
 const QuorumDeliveryLimit = 20
 
-// GeneratedPrefix begins the names that the server chooses for queues.
-const GeneratedPrefix = ReservedPrefix + "gen-"
-
 // unknownMax is how many names of unknown arguments a declaration keeps. Any of them fit into the label.
 const unknownMax = 12
 
@@ -187,7 +184,7 @@ func WithoutEffect(labels map[string]string, routes bool) (names []string) {
 // IsTemporary reports whether a program has declared a queue for the time that it runs: with a name that
 // the broker chose, or as not durable and to be deleted by the broker.
 func IsTemporary(native string, o client.QueueOptions) bool {
-	if strings.HasPrefix(vhost.Original(native, nil), GeneratedPrefix) {
+	if vhost.IsGenerated(native) {
 		return true
 	}
 	d, declared := inLabels(o.Labels)

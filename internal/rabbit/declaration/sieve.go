@@ -15,13 +15,13 @@ import (
 // This file finds the queues that a change of policies can concern, from their summaries. In doubt it selects a
 // queue, because the caller decides again with all details.
 
-// selector is the selection of client.Conn.SelectQueues.
+// selector is the selection of client.Internal.SelectQueues.
 type selector func(*client.QueueInfo) bool
 
 // eachSelected visits the selected queues among the wanted names with a prefix.
 func eachSelected(ctx context.Context, conn *client.Conn, prefix string, wanted func(native string) bool, selects selector,
 	visit func(q *client.QueueInfo, labels map[string]string) error, opts ...client.ReadOption) error {
-	for q, err := range conn.SelectQueues(ctx, prefix, func(q *client.QueueInfo) (bool, error) {
+	for q, err := range conn.Internal().SelectQueues(ctx, prefix, func(q *client.QueueInfo) (bool, error) {
 		declared := q.AMQPDeclaration != "" // no other queue has policies
 		return declared && wanted(q.Name) && (!ListsLabels(q) || selects(q)), ctx.Err()
 	}, opts...) {
@@ -102,7 +102,8 @@ func isOutdated(x, set *access.Extras, q *client.QueueInfo, version int) bool {
 	c, err := policy.ForLabels(x, q.Name, labels, false)
 	limitsAgain := slices.ContainsFunc(set.Policies, func(p access.Policy) bool { return p.Operator && p.Name == c.Operator })
 	otherOwner := c.Owner != "" && q.DeadLetterOwner != "" && q.DeadLetterOwner != c.Owner
-	if err != nil || limitsAgain || otherOwner {
+	d, _ := inLabels(labels)
+	if err != nil || limitsAgain || otherOwner || d.hasPolicyKey() { // a summary does not show whether the route has the key
 		return true
 	}
 	had := settings.Queue{QueueSettings: q.Settings, QueueOptions: client.QueueOptions{Labels: labels}}

@@ -12,21 +12,21 @@ import (
 )
 
 // LabelsOf returns at least the labels with the name and the declaration of a listed queue. It
-// needs a query only for a very long label, or for a name that an older node has left out.
+// needs a query only for a very long label.
 func LabelsOf(ctx context.Context, c *client.Conn, q *client.QueueInfo) (map[string]string, error) {
 	if ListsLabels(q) {
 		return map[string]string{vhost.NameLabel: q.AMQPName, vhost.DeclarationLabel: q.AMQPDeclaration}, nil
 	}
 	labels, err := c.QueueLabels(ctx, q.Name)
-	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrUnsupported) {
-		return nil, nil // it was deleted meanwhile, or the cluster has no labels yet
+	if errors.Is(err, client.ErrNotFound) {
+		return nil, nil // it was deleted meanwhile
 	}
 	return labels, err
 }
 
 // ListsLabels reports whether LabelsOf needs no query for a queue.
 func ListsLabels(q *client.QueueInfo) bool {
-	return len(q.AMQPDeclaration) < api.MaxListedLabelBytes && (q.AMQPName != "" || !vhost.IsHashed(q.Name))
+	return len(q.AMQPDeclaration) < api.MaxListedLabelBytes
 }
 
 // DeclaredQueue returns how a queue was declared, and whether it is a quorum queue. A native one counts as durable.
@@ -40,8 +40,8 @@ func DeclaredQueue(q *client.QueueInfo, labels map[string]string) (_ Queue, quor
 }
 
 // DeclaredExchange is like DeclaredQueue.
-func DeclaredExchange(e client.Exchange) Exchange {
-	d := ofExisting(e)
+func DeclaredExchange(native string, e client.Exchange) Exchange {
+	d := ofExisting(native, e)
 	kind, _ := d.text(fieldType)
 	return Exchange{Type: kind, Durable: d.flag(fieldDurable), AutoDelete: e.AutoDelete, Internal: e.Internal, Arguments: d.declared(d.exchangeArguments())}
 }

@@ -40,28 +40,18 @@ func timeoutIn(ms int64) time.Duration {
 	return time.Duration(min(max(ms, 0), api.TenYearsMillis)) * time.Millisecond
 }
 
-// TimeoutWarning returns why the consumer timeout of a stored policy has no effect, or "". It asks for the machine
-// version only if there is a warning.
-func TimeoutWarning(ctx context.Context, conn *client.Conn, p access.Policy) string {
-	if policy.TimeoutWarning(p, policy.TimeoutVersion) == "" {
-		return ""
-	}
-	version, _ := MachineVersion(ctx, conn) // the text for an old version is never wrong
-	return policy.TimeoutWarning(p, version)
-}
-
 // TimeoutWarnings describes the wanted policies whose consumer timeout has no effect.
 func TimeoutWarnings(ctx context.Context, conn *client.Conn, wanted func(access.Policy) bool) []string {
 	x, _ := conn.Extras(ctx) // a warning is not worth an error
-	return timeoutWarningsIn(ctx, conn, &x, wanted)
+	return timeoutWarningsIn(&x, wanted)
 }
 
-func timeoutWarningsIn(ctx context.Context, conn *client.Conn, x *access.Extras, wanted func(access.Policy) bool) (warnings []string) {
+func timeoutWarningsIn(x *access.Extras, wanted func(access.Policy) bool) (warnings []string) {
 	for _, p := range x.Policies {
 		if !wanted(p) {
 			continue
 		}
-		if why := TimeoutWarning(ctx, conn, p); why != "" {
+		if why := policy.TimeoutWarning(p); why != "" {
 			warnings = append(warnings, fmt.Sprintf("policy %q: %s", p.Name, why))
 		}
 	}

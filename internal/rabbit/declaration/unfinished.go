@@ -130,7 +130,9 @@ func (p *pass) exchanges(ctx context.Context, v vhost.Name, partial client.ReadO
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		if !v.Has(e.Name) {
+		// A standard exchange may lack its alternate for good (Alternates.Skip), or because an older client has set
+		// the policy. Differences warns of both.
+		if !v.Has(e.Name) || (e.Standard && e.Alternate == "") {
 			continue
 		}
 		switch u, err := exchangeUpdate(p.former, p.x, e); {

@@ -20,7 +20,6 @@ import (
 )
 
 const (
-	maxPriority = 31
 	// maxExpiration is RabbitMQ's limit of ten years, in milliseconds.
 	maxExpiration = 315_360_000_000
 
@@ -38,11 +37,9 @@ const DirectReplyTo = vhost.DirectReplyTo
 // The headers that give a message its native attributes.
 const (
 	// DedupHeader is that of RabbitMQ's plugin rabbitmq-message-deduplication.
-	DedupHeader = record.DedupHeaderAMQP
-	// GroupHeader and TenantHeader have our own names. Programs use JMSXGroupID and x-group-id for other
-	// purposes, and a group would serialise their work.
-	GroupHeader  = "ferry-group"
-	TenantHeader = "ferry-tenant"
+	DedupHeader  = record.DedupHeaderAMQP
+	GroupHeader  = record.GroupHeader
+	TenantHeader = record.TenantHeader
 )
 
 // Sender is the client that publishes.
@@ -51,6 +48,7 @@ type Sender struct {
 	User, Login string
 	Rules       func() *access.Rules
 	ReplyQueue  func() string // of its consumer of direct replies, or ""
+	HasPieces   bool          // its messages come from package sections; others lose record.PiecesHeader
 }
 
 // Composer turns publishes into routes. It reuses one route, so most publishes allocate nothing.
@@ -107,7 +105,7 @@ func (c *Composer) Compose(exchange, key string, properties, body []byte) (*clie
 func (c *Composer) Forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
 
 // readHeaders takes the further keys, the delay, the deduplication ID, the group and the tenant from the headers.
-// strip reports whether they have one that is not stored: BCC, or the failures of an earlier delivery.
+// strip reports whether they have one that is not stored, such as BCC or the failures of an earlier delivery.
 func (c *Composer) readHeaders(headers table.Table) (strip bool, err error) {
 	var copies, blindCopies table.Value
 	for name, value := range headers.All() {
@@ -118,6 +116,8 @@ func (c *Composer) readHeaders(headers table.Table) (strip bool, err error) {
 			blindCopies, strip = value, true
 		case failuresHeader:
 			strip = true
+		case record.PiecesHeader:
+			strip = strip || !c.HasPieces
 		case "x-delay":
 			c.route.Message.Delay = delayOf(value)
 		case DedupHeader:
@@ -141,7 +141,8 @@ func (c *Composer) readHeaders(headers table.Table) (strip bool, err error) {
 	return strip, c.addKeys("BCC", blindCopies)
 }
 
-// addKeys adds the texts of an array to the keys. Like RabbitMQ, it ignores items of other types.
+// addKeys adds the texts of an array to the keys. Like RabbitMQ, it ignores items of other types. It also skips
+// a text that is too long for the key of a binding or the name of a queue.
 func (c *Composer) addKeys(header string, value table.Value) error {
 	if value.Type == 0 {
 		return nil
@@ -150,11 +151,12 @@ func (c *Composer) addKeys(header string, value table.Value) error {
 		return fmt.Errorf("invalid message: unacceptable_type_in_header: '%s' must be an array", header)
 	}
 	for item := range value.Items() {
-		if item.Type != table.TypeText {
+		if item.Type != table.TypeText || len(item.Raw) > maxShortText {
 			continue
 		}
-		if len(c.envelope.Keys) == api.MaxRouteKeys || len(item.Raw) > maxShortText {
-			return fmt.Errorf("invalid message: with 'CC' and 'BCC' it may have %d routing keys of %d bytes", api.MaxRouteKeys, maxShortText)
+		if len(c.envelope.Keys) == api.MaxRouteKeys {
+			return fmt.Errorf("invalid message: it may have at most %d routing keys, with those of 'CC' and 'BCC': "+
+				"publish it several times, or to a fanout exchange", api.MaxRouteKeys)
 		}
 		c.envelope.Keys = append(c.envelope.Keys, string(item.Raw))
 	}
@@ -214,7 +216,7 @@ func (c *Composer) readProperties(strip bool) error {
 		}
 	}
 	if p.Flags&table.HasPriority != 0 {
-		c.priority = min(p.Priority, maxPriority)
+		c.priority = min(p.Priority, record.PriorityMax) // a queue finds a higher one in the envelope
 		c.route.Message.Priority = &c.priority
 	}
 	direct := p.ReplyTo == DirectReplyTo
@@ -226,6 +228,9 @@ func (c *Composer) readProperties(strip bool) error {
 	c.route.ReplyQueue = c.nativeReplyQueue(p.ReplyTo)
 	if direct || strip {
 		p.Headers = p.Headers.Without("BCC", failuresHeader)
+		if !c.HasPieces {
+			p.Headers = p.Headers.Without(record.PiecesHeader)
+		}
 		c.envelope.Properties = p.AppendTo(nil)
 	}
 	return nil

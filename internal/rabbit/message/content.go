@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -52,8 +53,21 @@ type Content struct {
 	Properties    []byte
 }
 
-// ContentOf returns the AMQP form of a message from a queue, which has a name for the client and a native one.
+// ContentOf returns the form in AMQP 0-9-1 of a message from a queue, which has a name for the client and a native one.
 func ContentOf(m *client.Message, queue, native string, counting Counting, attempt, failures int) Content {
+	c := ContentWithPieces(m, queue, native, counting, attempt, failures)
+	if _, has := table.HeadersOf(c.Properties).Get(record.PiecesHeader); has {
+		p, _ := table.ReadProperties(c.Properties) // a node accepts only well-formed envelopes
+		if p.Headers = p.Headers.Without(record.PiecesHeader); len(p.Headers) == 0 {
+			p.Flags &^= table.HasHeaders
+		}
+		c.Properties = p.AppendTo(nil)
+	}
+	return c
+}
+
+// ContentWithPieces is like ContentOf, and keeps record.PiecesHeader for package sections.
+func ContentWithPieces(m *client.Message, queue, native string, counting Counting, attempt, failures int) Content {
 	var c Content
 	if e := m.Envelope; e != nil {
 		c = Content{e.Exchange, e.Keys[0], e.Properties}

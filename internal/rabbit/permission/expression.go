@@ -71,8 +71,8 @@ func Translate(expression string, v vhost.Name, user string, withRest bool) (g N
 		case isPrefix && strings.HasSuffix(text, ".") && keepsPrefix(v, text) && !strings.Contains(text, "_"):
 			g.Patterns = append(g.Patterns, v.Prefix()+text+">")
 			g.ToDefault = g.ToDefault || text == declaration.ReservedPrefix
-		case isPrefix && (text == declaration.GeneratedPrefix || text+"-" == declaration.GeneratedPrefix):
-			g.Patterns = append(g.Patterns, v.Prefix()+declaration.GeneratedPrefix+user+".*")
+		case isPrefix && (text == vhost.GeneratedPrefix || text+"-" == vhost.GeneratedPrefix):
+			g.Patterns = append(g.Patterns, v.Prefix()+vhost.GeneratedPrefix+user+".*")
 		case isPrefix && withRest && keepsPrefix(v, text):
 			g.Patterns = append(g.Patterns, v.Prefix()+text+access.Rest)
 			if !needsMore && !strings.HasSuffix(text, ".") {

@@ -26,7 +26,7 @@ const (
 // Loss is an expression that gives fewer rights than in RabbitMQ.
 type Loss struct{ Why, Key, Expression string }
 
-// Grant adds the rights of a permission to a user. They need access.VersionParts. RabbitMQ checks:
+// Grant adds the rights of a permission to a user. RabbitMQ checks:
 //
 //	configure  to declare and delete
 //	write      to publish to an exchange, and on the destination of a binding; amq.default reaches every queue

@@ -60,6 +60,27 @@ func (d Declared) HasArgument(key string) bool {
 	return has
 }
 
+// RouteKeyVersion is the first machine version in which a queue with its own dead-letter exchange follows the
+// routing key of its policy. In earlier ones, that change would give the queue's dead letters an administrator's rights.
+const RouteKeyVersion = 11
+
+// StandardVersion is the first machine version in which a policy gives a standard exchange its alternate.
+const StandardVersion = 11
+
+// Has reports whether the queue has a key, from an argument or a policy.
+func (d Declared) Has(key string) bool {
+	_, inDefinition := d.Definition.Get(key)
+	return inDefinition || d.HasArgument(key) || d.Setting(key) != ""
+}
+
+// PolicyKey returns the dead-letter routing key that a policy adds to the exchange in the queue's own arguments.
+func (d Declared) PolicyKey() (key string, given bool) {
+	if !d.HasArgument(DeadExchange) || d.HasArgument(DeadKey) {
+		return "", false
+	}
+	return text(d.Definition, DeadKey)
+}
+
 // HasBackoffKey reports whether a policy gives the queue backoff with the key retry, and it has no delayed retry.
 func (d Declared) HasBackoffKey() bool {
 	field, _ := d.entries.Get(vhost.SettingsField)

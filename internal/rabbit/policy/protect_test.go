@@ -32,13 +32,8 @@ func TestTheAdvisedCommandDisplacesNoPolicy(t *testing.T) {
 		{access.Policy{Name: "zero byte", Operator: true, Pattern: "\x00|"}, `{}`, update},
 	} {
 		c.has.Vhost, c.has.Definition = "shop", []byte(c.definition)
-		assert.Equal(t, c.want, ProtectCommand(&access.Extras{Policies: []access.Policy{c.has}}, 7, queue, labels).String())
+		assert.Equal(t, c.want, ProtectCommand(&access.Extras{Policies: []access.Policy{c.has}}, queue, labels).String())
 	}
-	assert.Equal(t, update, ProtectCommand(&access.Extras{}, 6, queue, nil).String(), "no policy applies to a native queue")
-	assert.Equal(t, update, ProtectCommand(nil, 6, queue, labels).String())
-}
-
-func TestTheAdvisedCommandLeavesOutTheBreakerOfVersion5(t *testing.T) {
-	advice := ProtectCommand(&access.Extras{}, 5, "jobs", map[string]string{vhost.DeclarationLabel: `{"durable":true}`})
-	assert.Contains(t, advice.String(), `'{"retry":"exponential","failure-limit":10,"drop-dead-letters":false}'`)
+	assert.Equal(t, update, ProtectCommand(&access.Extras{}, queue, nil).String(), "no policy applies to a native queue")
+	assert.Equal(t, update, ProtectCommand(nil, queue, labels).String())
 }

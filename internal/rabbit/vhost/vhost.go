@@ -10,6 +10,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -25,6 +26,14 @@ const Default Name = "/"
 
 // DirectReplyTo begins the names of the queues for direct replies. The user and a random word follow.
 const DirectReplyTo = "amq.rabbitmq.reply-to"
+
+// GeneratedPrefix begins the names that the server chooses for queues.
+const GeneratedPrefix = "amq.gen-"
+
+// IsGenerated reports whether the server has chosen the name of a queue. The state machine uses it.
+func IsGenerated(native string) bool {
+	return strings.HasPrefix(native[len(PrefixOf(native)):], GeneratedPrefix)
+}
 
 // NameLabel is the label that keeps the original name of a queue or exchange whose native name ends
 // with a hash.
@@ -44,6 +53,22 @@ const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`
 
 // QuorumType is in the DeclarationLabel of a quorum queue. Like AtLeastOnce, it never changes.
 const QuorumType = `"x-queue-type":"quorum"`
+
+// ByteLimit is in the DeclarationLabel of a queue with max-length-bytes, by an argument or by a policy. Like
+// AtLeastOnce, it never changes.
+const ByteLimit = `max-length-bytes":`
+
+// MaxPriority returns the argument x-max-priority in a DeclarationLabel, or 0. The state machine calls it, so its
+// answers never change.
+func MaxPriority(declaration string) uint8 {
+	_, value, _ := strings.Cut(declaration, `"x-max-priority":`)
+	digits := value[:len(value)-len(strings.TrimLeft(value, "0123456789"))]
+	if digits == "" {
+		return 0
+	}
+	n, _ := strconv.ParseUint(digits, 10, 8) // 255 if it is larger
+	return uint8(n)
+}
 
 // PolicyField is the field of the DeclarationLabel that has the definition of the queue's policies. The state
 // machine looks for it too.

@@ -4,6 +4,7 @@
 package doortest
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"log/slog"
@@ -192,6 +193,14 @@ func (n *Node) Credentials(token string) string {
 	}
 	check(n.t, os.WriteFile(path, text, 0o600))
 	return path
+}
+
+// Restore gives the empty cluster the state in a backup file.
+func (n *Node) Restore(path string) {
+	n.t.Helper()
+	backup, err := os.ReadFile(path)
+	check(n.t, err)
+	check(n.t, n.Conn.Restore(n.t.Context(), bytes.NewReader(backup), int64(len(backup)), nil))
 }
 
 // SetUser adds or replaces a user.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 const (
@@ -104,6 +105,14 @@ func (p *parser) take(text string) (found bool) {
 	return found && text != ""
 }
 
+// takeWord is like take for a key or a value, which must be UTF-8. A comment may have any bytes.
+func (p *parser) takeWord(text string) bool {
+	if !utf8.ValidString(text) {
+		p.failf("the line is not UTF-8: save the file as UTF-8")
+	}
+	return p.take(text)
+}
+
 func isSpace(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' }
 
 // space skips white space and a comment within the line, and returns the white space.
@@ -129,10 +138,10 @@ func (p *parser) lines() (ended bool) {
 // word reads a text. One without quotes also ends at the characters of stop, and is "" if there is none.
 func (p *parser) word(stop string) (text string, inQuotes bool) {
 	if strings.HasPrefix(p.rest, `"`) {
-		if raw := tripleQuoted.FindString(p.rest); p.take(raw) {
+		if raw := tripleQuoted.FindString(p.rest); p.takeWord(raw) {
 			return raw[3 : len(raw)-3], true
 		}
-		if raw := quoted.FindString(p.rest); json.Unmarshal([]byte(raw), &text) != nil || !p.take(raw) {
+		if raw := quoted.FindString(p.rest); json.Unmarshal([]byte(raw), &text) != nil || !p.takeWord(raw) {
 			p.failf("a text in quotes has no end, or an invalid escape")
 		}
 		return text, true
@@ -144,7 +153,7 @@ func (p *parser) word(stop string) (text string, inQuotes bool) {
 			break
 		}
 	}
-	p.take(text)
+	p.takeWord(text)
 	return text, false
 }
 

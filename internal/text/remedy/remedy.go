@@ -32,6 +32,9 @@ func Ferry(verb string, operands ...string) *Command {
 	return &Command{verb: verb, operands: operands}
 }
 
+// Line returns the command whose String is line, such as one that a node has sent.
+func Line(line string) *Command { return Ferry(strings.TrimPrefix(line, "ferry ")) }
+
 // Flag returns the command with one more flag, for example Flag("--reason", reason).
 func (c *Command) Flag(name string, values ...string) *Command {
 	return &Command{c.verb, c.operands, append(slices.Clip(c.flags), flag{name, values})}
@@ -41,11 +44,11 @@ func (c *Command) Flag(name string, values ...string) *Command {
 func (c *Command) On(operands ...string) *Command { return &Command{c.verb, operands, c.flags} }
 
 // NameFlags are the flags whose value is the name of a queue or exchange.
-var NameFlags = []string{"to", "died-in", "reply-to", "alternate", "dead-letter-to", "dead-letter-exchange"}
+var NameFlags = []string{"to", "as", "died-in", "reply-to", "alternate", "dead-letter-to", "dead-letter-exchange"}
 
 // namedOperands says how many operands of a command, or of all in a group, are queues or exchanges.
 var namedOperands = map[string]int{"queue": 1, "exchange": 1, "exchange bind": 2, "exchange unbind": 2, "message": 1, "dlq": 1,
-	"breaker": 1, "group": 1, "consumer": 1, "explain": 1, "publish": 1}
+	"breaker": 1, "group": 1, "consumer": 1, "explain": 1, "publish": 1, "keep": 1, "replay": 1}
 
 // InVhost returns the command with --vhost and the original names of its queues and exchanges. It returns c if
 // these are the native names, or if --vhost cannot express one of them, such as a dead-letter queue.

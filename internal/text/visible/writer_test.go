@@ -34,12 +34,28 @@ func TestAWriterEscapesTheSameWhereverItsTextIsSplit(t *testing.T) {
 		"a\rb\x9b\r":              `a\x0db\x9b\x0d`,
 		"\xe2\x80":                `\xe2\x80`,
 		"\x1b[3":                  `\x1b[3`,
+
+		"\x1b[01;34ma\x1b[m":               "\x1b[01;34ma\x1b[m",
+		"\x1b[38;5;208;48;2;255;255;255mb": "\x1b[38;5;208;48;2;255;255;255mb",
+
+		"\x1b[8m\x1b[1;8m\x1b[11m\x1b[>4;2m": `\x1b[8m\x1b[1;8m\x1b[11m\x1b[>4;2m`, // hidden text, another font, other keys
+
+		"\x1b[" + strings.Repeat("1;", 200) + "m": `\x1b[` + strings.Repeat("1;", 200) + "m",
 	} {
 		for at := range len(text) {
 			require.Equal(t, want, written(t, text, at, true))
 		}
 	}
 	require.Equal(t, `\x1b[31m`, written(t, "\x1b[31m", 0, false))
+}
+
+func TestAnAllowedReturnIsWrittenAtOnce(t *testing.T) {
+	var out strings.Builder
+	w := NewWriter(&out)
+	w.AllowReturns()
+	_, err := w.Write([]byte("10%\r\b\x1b[K50%\r"))
+	require.NoError(t, err)
+	require.Equal(t, "10%\r"+`\x08\x1b[K`+"50%\r", out.String())
 }
 
 func FuzzWriter(f *testing.F) {

@@ -19,9 +19,6 @@ const (
 	noEffect      = "it has no effect in FerryMQ"
 )
 
-// countsHeaders follows the name of a limit of bytes. RabbitMQ counts only bodies.
-const countsHeaders = " also counts headers and properties, so raise it, or messages are dropped or refused earlier than in RabbitMQ"
-
 // notes collects the warnings about a file: what is left out, or works differently than in RabbitMQ. A
 // large export may give the same warning for thousands of queues. So notes with the same text become one,
 // which lists their subjects, as in `left out (it is temporary, and its program declares it): queue "a",
@@ -63,6 +60,15 @@ func (n *notes) note(line int, text, subject string) {
 }
 
 func (n *notes) leaveOut(line int, why, subject string) { n.note(line, "left out ("+why+")", subject) }
+
+// miss is like leaveOut, for something that programs will miss. It begins another note in place of "and 3 more".
+func (n *notes) miss(line int, why, subject string) {
+	text := "left out (" + why + ")"
+	if g := n.byText[text]; g != nil && len(g.subjects) == maxSubjects && len(n.groups) < maxNotes/2 { // other texts need room too
+		delete(n.byText, text)
+	}
+	n.note(line, text, subject)
+}
 
 // remarks returns the notes ordered by line.
 func (n *notes) remarks() (all []Remark) {

@@ -14,8 +14,8 @@ import (
 // expressions for one virtual host: configure, write and read. An imported user must never get more than it
 // had. If it gets less, a note says so.
 //
-// From machine version access.VersionParts on, rights have parts that fit these three, and package
-// permission grants them. An older cluster has only whole rights, so configure, write and read become
+// Rights have parts that fit these three, and package permission grants them. If the parts do not fit into the list
+// of users, they get whole rights, so configure, write and read become
 // manage, publish and consume. On a queue, two of these allow more:
 //
 //  1. manage allows purging, for which RabbitMQ asks for read.
@@ -66,7 +66,7 @@ func (t topology) permit(u *User, p permissionAt, n *notes) {
 		n.leaveOut(p.line, err.Error(), "a permission of user "+quote(u.Login))
 		return
 	}
-	if u.RabbitMQ != nil { // the user gets parts of rights: see ForVersion
+	if u.RabbitMQ != nil { // the user gets parts of rights: see WithParts
 		u.RabbitMQ.Permissions = append(u.RabbitMQ.Permissions, p.Permission)
 		for _, l := range permission.Grant(&u.User, p.Permission) {
 			note(l.Why, l.Key, l.Expression)
@@ -74,7 +74,7 @@ func (t topology) permit(u *User, p permissionAt, n *notes) {
 		return
 	}
 	translate := func(key, expression string) permission.Names {
-		// false: an older cluster does not know patterns that end with access.Rest.
+		// false: no pattern ends with access.Rest, which takes more space.
 		g := permission.Translate(expression, v, u.Name, false)
 		if g.Narrower {
 			note("only whole names are translated, and prefixes that end in a dot and have no _", key, expression)

@@ -9,7 +9,6 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -61,16 +60,6 @@ func (r *reader) readPolicies() {
 			r.readPolicy(line, e, true)
 		}
 	})
-	// Warn of a policy that matches a standard exchange, once for each virtual host.
-	for _, v := range r.Extras.Vhosts {
-		for _, name := range api.StandardExchanges() {
-			line := r.sections["policies"].line
-			if c := r.choose(line, declaration.NewResource(declaration.KindExchange, vhost.Name(v.Name), name), policy.Exchange); len(c.Definition) > 0 {
-				r.leaveOut(line, "the exchanges amq.* cannot have an alternate", r.describe("a part of policy", named{c.Policy, v.Name}))
-				break
-			}
-		}
-	}
 }
 
 // readPolicy adds a policy to r.Extras, or else a note or a mistake.
@@ -108,8 +97,6 @@ func (r *reader) readKeys(line int, subject string, given table.Table) (kept tab
 		case key == policy.Overflow && text == "reject-publish-dlx":
 			r.note(line, "reject-publish-dlx becomes reject-publish, so refused messages are not dead-lettered", subject)
 			v = table.Text("reject-publish") // the default would drop confirmed messages
-		case key == policy.MaxBytes:
-			r.note(line, key+countsHeaders, subject)
 		case strings.HasPrefix(key, "ha-"): // RabbitMQ's keys for mirrored queues
 			r.leaveOut(line, "every queue is replicated", quote(key)+" of "+subject)
 		case !policy.HasEffect(key):
@@ -133,9 +120,8 @@ func (r *reader) choose(line int, x declaration.Resource, ofType string) policy.
 	if err != nil {
 		r.tooSlow = true
 		r.failf(line, "%v, or export one vhost at a time", err)
-	} else if c.Tied != "" && !isStandard(x.Name) {
-		// Two policies match with the same priority, and the first by name is taken. A standard exchange gets no
-		// policy, so it needs no note.
+	} else if c.Tied != "" {
+		// Two policies match with the same priority, and the first by name is taken.
 		r.note(line, fmt.Sprintf("policy %s is taken, though policy %s has the same priority", quote(c.Policy), quote(c.Tied)),
 			r.describe(string(x.Kind), named{x.Name, string(x.Vhost)}))
 	}

@@ -44,6 +44,8 @@ type Queue struct {
 	Name     string
 	Settings client.QueueSettings
 	Options  client.QueueOptions
+	// AsQuorum is set if the file leaves the type to the broker. It returns the queue as a quorum queue, if it can be one.
+	AsQuorum func() (Queue, bool)
 }
 
 // Exchange is an exchange, with the number of its line in the file.

@@ -5,12 +5,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -28,7 +30,10 @@ import (
 //
 // Bindings are read last. A binding is made only if both its ends are.
 
-const argQueueType = "x-queue-type"
+const (
+	argQueueType = "x-queue-type"
+	noType       = "undefined" // some releases store this for a virtual host without a default
+)
 
 // entry is a queue or exchange in the file.
 type entry struct {
@@ -63,7 +68,7 @@ func (r *reader) readResources(kind declaration.Kind, read func(line int, e entr
 		}
 		// A queue whose name the broker has generated belongs to one run of a program, so it counts as transient
 		// too.
-		r.transient[at] = !e.durable() || strings.HasPrefix(e.Name, declaration.GeneratedPrefix)
+		r.transient[at] = !e.durable() || strings.HasPrefix(e.Name, vhost.GeneratedPrefix)
 		counted := len(r.LeftOut)
 		read(line, e)
 		if r.transient[at] {
@@ -74,7 +79,7 @@ func (r *reader) readResources(kind declaration.Kind, read func(line int, e entr
 
 // lose notes and counts a queue, exchange or binding that is left out.
 func (r *reader) lose(line int, why, subject string) {
-	r.leaveOut(line, why, subject)
+	r.miss(line, why, subject)
 	r.LeftOut = append(r.LeftOut, Remark{line, subject + " cannot be made (" + why + "): change it, or remove it from the file"})
 }
 
@@ -126,17 +131,48 @@ func (r *reader) accept(line int, kind declaration.Kind, e entry) {
 // queueType returns the type of a queue. byDefault says that the type is not classic and may come from the default
 // of the virtual host, so that programs may declare the queue without naming it.
 func (r *reader) queueType(e entry) (name string, byDefault bool) {
-	const none = "undefined"                                // some releases store this for a virtual host without a default
 	own, standard := "", r.defaultTypes[r.vhostOf(e.named)] // from the argument, and from the virtual host
-	if v, given := e.Arguments.value.Get(argQueueType); given && v.String() != none {
+	if v, given := e.Arguments.value.Get(argQueueType); given && v.String() != noType {
 		own = v.String()
 	}
 	// The default of the virtual host applies only to durable queues without auto-delete.
-	if standard == none || e.AutoDelete || !e.durable() {
+	if standard == noType || e.AutoDelete || !e.durable() {
 		standard = ""
 	}
 	name = cmp.Or(own, e.Type, standard, policy.Classic)
 	return name, name != policy.Classic && (own == "" || own == standard)
+}
+
+// declare returns the declaration of a queue, which always names the type, wherever it came from.
+func (e entry) declare(q declaration.Resource, queueType string, byDefault bool, version policy.Version) (declaration.Declaration, error) {
+	d, err := declaration.OfQueue(q, declaration.Queue{Durable: e.durable(), AutoDelete: e.AutoDelete,
+		Arguments: e.Arguments.value.Without(argQueueType).With(argQueueType, table.Text(queueType))})
+	if err != nil {
+		return d, err
+	}
+	// ShownAs makes the queue read back with the arguments of the file. WithDefaults adds the defaults of this
+	// release of RabbitMQ.
+	return d.ShownAs(e.Arguments.value).WithDefaults(byDefault, version), nil
+}
+
+// asQuorum returns the function for Queue.AsQuorum, or nil if the file gives the queue a type.
+func (r *reader) asQuorum(line int, q declaration.Resource, e entry) func() (Queue, bool) {
+	own, _ := e.Arguments.value.Get(argQueueType)
+	ownType, _ := own.Text()
+	if slices.ContainsFunc([]string{ownType, e.Type, r.defaultTypes[r.vhostOf(e.named)]}, func(t string) bool { return t != "" && t != noType }) {
+		return nil
+	}
+	vhosts, policies, version := r.Extras.Vhosts, r.Extras.Policies, policy.ParseVersion(r.version) // and not r, which has the whole file
+	return func() (Queue, bool) {
+		d, err := e.declare(q, policy.Quorum, true, version)
+		choice, unmatched := policy.Choose(&access.Extras{Vhosts: vhosts, Policies: policies}, q.Vhost, policy.Quorum, q.Name)
+		if err != nil || unmatched != nil {
+			return Queue{}, false
+		}
+		d = d.WithPolicy(choice)
+		options, err := d.Options(q)
+		return Queue{Line: line, Name: q.Native, Settings: d.Settings(), Options: options}, err == nil
+	}
 }
 
 func (r *reader) readQueue(line int, e entry) {
@@ -146,15 +182,12 @@ func (r *reader) readQueue(line int, e entry) {
 	}
 	subject := r.describe("queue", e.named)
 	queueType, byDefault := r.queueType(e)
-	// The declaration always names the type, wherever it came from.
-	d, err := declaration.OfQueue(q, declaration.Queue{Durable: e.durable(), AutoDelete: e.AutoDelete,
-		Arguments: e.Arguments.value.Without(argQueueType).With(argQueueType, table.Text(queueType))})
+	version := policy.ParseVersion(r.version)
+	d, err := e.declare(q, queueType, byDefault, version)
 	if r.refused(line, subject, err) {
 		return
 	}
-	// ShownAs makes the queue read back with the arguments of the file. WithDefaults adds the defaults of this
-	// release of RabbitMQ, and WithPolicy the settings of the matching policies.
-	d = d.ShownAs(e.Arguments.value).WithDefaults(byDefault, policy.ParseVersion(r.version)).WithPolicy(r.choose(line, q, queueType))
+	d = d.WithPolicy(r.choose(line, q, queueType))
 	options, err := d.Options(q)
 	if r.refused(line, subject, err) {
 		return
@@ -163,15 +196,11 @@ func (r *reader) readQueue(line int, e entry) {
 		r.leaveOut(line, "it is temporary, and its program declares it", subject)
 		return
 	}
-	limit := policy.Argument(policy.MaxBytes)
-	if _, given := e.Arguments.value.Get(limit); given {
-		r.note(line, limit+countsHeaders, subject)
-	}
+	r.Queues = append(r.Queues, Queue{line, q.Native, d.Settings(), options, r.asQuorum(line, q, e)})
 	// accept notes the arguments that have no effect. LaterArguments have one in this queue, though not in every
 	// queue, so they are removed first and get no note.
 	e.Arguments.value = e.Arguments.value.Without(d.LaterArguments()...)
 	r.accept(line, declaration.KindQueue, e)
-	r.Queues = append(r.Queues, Queue{line, q.Native, d.Settings(), options})
 }
 
 // isStandard reports whether a name is that of a built-in exchange such as amq.direct.

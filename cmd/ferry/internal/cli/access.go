@@ -44,7 +44,7 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
 		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
 			var passwords []access.Password
-			if !guard.HasAdministrator(d, nil) { // else a token must remain: older nodes accept no password from ferry
+			if !guard.HasAdministrator(d, nil) { // else a token must remain
 				stored, err := conn.Access(ctx)
 				if err != nil {
 					return err

@@ -118,8 +118,10 @@ func TestAPolicyNamesTheQueuesThatItSkips(t *testing.T) {
 	const set, why = `policy set jobs q {"fair":true}`, "its policies have not changed fair, because that needs an empty queue"
 	x.ok("publish q job")
 	require.Contains(t, x.run(ExitOK, set).err, `queue "q": `+why)
-	require.Contains(t, x.ok("consume q --count 1", "queue show q"), why)
-	require.Equal(t, "Updated 1 queue, \"q\".\n", x.run(ExitOK, set).err)
+	require.Contains(t, x.ok("queue show q"), why)
+	// Once the queue is empty, the leader's own pass over the policies may update it at any time.
+	x.ok("consume q --count 1")
+	require.Regexp(t, `^Updated (1 queue, "q"|0 queues)\.\n$`, x.run(ExitOK, set).err)
 	require.Regexp(t, `Set by a policy: +fair\n`, x.ok("queue show q"))
 }
 

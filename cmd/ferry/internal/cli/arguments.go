@@ -60,7 +60,7 @@ func argumentFault(word, arg string) string {
 	switch word {
 	case "NAME", "TOPIC":
 		return nameFault(arg)
-	case "QUEUE", "DESTINATION":
+	case "QUEUE", "DESTINATION", "SOURCE":
 		return nativeNameFault(arg, "queue")
 	case "EXCHANGE":
 		return nativeNameFault(arg, "exchange")

@@ -29,7 +29,7 @@ func (a *app) userAWSKeys() *cobra.Command {
 			return err
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			keys, err := conn.AWSKeys(ctx)
+			keys, err := conn.Internal().AWSKeys(ctx)
 			if err != nil {
 				return err
 			}

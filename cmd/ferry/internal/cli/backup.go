@@ -36,8 +36,8 @@ func (a *app) backupCreate() *cobra.Command {
 		Use:   "create FILE",
 		Short: "Write a consistent copy of everything to a file",
 		Long: "Write a consistent copy of everything to a file, or with - to standard output: queues,\n" +
-			"topics, schedules, their settings, all messages and deduplication windows. It has every\n" +
-			"message that was confirmed before the command began. Of memory queues it has no messages.\n\n" +
+			"topics, schedules, histories, their settings, all messages and deduplication windows. It has\n" +
+			"every message that was confirmed before the command began. Of memory queues it has no messages.\n\n" +
 			"Clients can go on meanwhile. The command reads from a follower, and pauses while the cluster\n" +
 			"has other work. If the follower stops, the command ends with 4: try again. FILE appears only\n" +
 			"when it is complete and verified.\n\n" +
@@ -163,7 +163,7 @@ func (a *app) download(ctx context.Context, w io.Writer, without []string) error
 	defer debug.SetGCPercent(debug.SetGCPercent(copyGarbage))
 	var b *bar
 	return a.withFollower(ctx, len(without) > 0, func(conn *client.Conn) error {
-		err := conn.BackupWithout(ctx, without, w, func(written, size int64) {
+		err := conn.Internal().BackupWithout(ctx, without, w, func(written, size int64) {
 			if b == nil && size > 0 {
 				b = a.progress(size, "backup")
 			}
@@ -258,7 +258,8 @@ func (a *app) backupShow() *cobra.Command {
 		Use:   "show FILE",
 		Short: "Verify a backup, and print what is in it",
 		Long: "Verify the checksum of a backup, and print when and where it was made, and its shards,\n" +
-			"queues, topics and schedules. A backup that is cut off or was changed ends the command with 6.",
+			"queues, topics, schedules and histories. A backup that is cut off or was changed ends the\n" +
+			"command with 6.",
 	}
 	output := c.Flags().StringP("output", "o", outputTable, "table or json")
 	pattern := addPattern(c, "print only these queues")
@@ -278,6 +279,7 @@ func (a *app) backupShow() *cobra.Command {
 			v := describeBackup(args[0], h)
 			v.Topics = contents.Topics()
 			addQueues(&v, queues)
+			addHistories(&v, contents.Histories(*pattern))
 			for _, s := range contents.Schedules(*pattern) {
 				v.Schedules = append(v.Schedules, view.BackupSchedule{Name: s.Name, Target: s.Target,
 					Cron: s.Timing.Cron, Zone: s.Timing.Zone, EveryMs: s.Timing.EveryMs, Paused: s.Paused})
@@ -320,6 +322,20 @@ func addQueues(v *view.Backup, queues []restore.Saved) {
 	}
 }
 
+func addHistories(v *view.Backup, histories []restore.Saved) {
+	for _, q := range histories {
+		h := q.History
+		x := view.BackupHistory{Name: q.Name, Messages: h.Messages, Bytes: h.Size.Bytes, ForMillis: h.Settings.AgeMs}
+		if h.Messages > 0 {
+			x.Oldest = view.Time(time.UnixMilli(h.OldestMs))
+		}
+		if len(v.Shards) > 0 {
+			x.Shard = q.Section.Shard
+		}
+		v.Histories = append(v.Histories, x)
+	}
+}
+
 func printBackup(w io.Writer, v *view.Backup) error {
 	pairs := []string{"Created", v.Created, "Cluster", v.ClusterID, "Node", v.Node + ", build " + v.Build,
 		"Size", bytesText(uint64(v.Bytes)), "Machine version", fmt.Sprint(v.MachineVersion), "Messages", count(*v.Messages),
@@ -343,7 +359,16 @@ func printBackup(w io.Writer, v *view.Backup) error {
 		queues = append(queues, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes), q.Shard})
 	}
 	return errors.Join(fields(w, pairs...), tableBelow(w, []string{"SHARD", "DURABILITY", "SIZE", "THE BACKUP HAS"}, shards), tableBelow(w, head, queues),
-		printBackupSchedules(w, v.Schedules))
+		printBackupSchedules(w, v.Schedules), printBackupHistories(w, v.Histories))
+}
+
+func printBackupHistories(w io.Writer, histories []view.BackupHistory) error {
+	var rows [][]string
+	for _, h := range histories {
+		age := duration.Format(time.Duration(h.ForMillis) * time.Millisecond)
+		rows = append(rows, []string{h.Name, count(h.Messages), bytesText(h.Bytes), h.Oldest, age, h.Shard})
+	}
+	return tableBelow(w, []string{"HISTORY", "MESSAGES", "BYTES", "OLDEST", "KEEPS FOR", "SHARD"}, rows)
 }
 
 func printBackupSchedules(w io.Writer, schedules []view.BackupSchedule) error {

@@ -101,11 +101,11 @@ func TestSplitBackupIsRestored(t *testing.T) {
 	split := "backup split " + all + " " + parts
 	r.ok("backup create " + all)
 	r.fails(ExitUsage, "at least one new shard", split)
-	r.fails(ExitUsage, `(?s)"a.\*" is no name.*write USER=SHARD`, split+" --shard a=a.* --user b")
+	r.fails(ExitUsage, `"a.\*" is no name`, split+" --shard a=a.*")
 	r.fails(ExitUsage, "exists already", "backup split --shard a --force "+all+" "+all)
 	r.fails(ExitRefused, `web.a \(shard a\) subscribes to web.news \(shard main\)`, split+" --shard a=web.a")
 	require.Regexp(t, `(?s)main +disk +1 +1 .*billing +disk +2 +3 .*web +disk +3 +3 `,
-		r.ok(split+" --shard billing=billing.>,orders --shard web --user anonymous=web"))
+		r.ok(split+" --shard billing=billing.>,orders --shard web"))
 	files, err := os.ReadDir(directory)
 	require.NoError(t, err)
 	require.Len(t, files, 2)
@@ -117,7 +117,6 @@ func TestSplitBackupIsRestored(t *testing.T) {
 	three.ok("backup restore " + parts)
 	three.awaitHealthy(3)
 	require.Len(t, three.nodesOf("billing"), 3)
-	require.Contains(t, three.ok("shard show web"), "anonymous")
 	require.Contains(t, three.ok("exchange bindings"), "billing.in")
 	three.ok("publish orders one --dedup-id a --group g", "publish orders two --group g", "publish web.jobs repeated --dedup-id j",
 		"publish web.news --subject s new", "cron run daily")

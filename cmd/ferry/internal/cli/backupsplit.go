@@ -28,15 +28,14 @@ func (a *app) backupSplit() *cobra.Command {
 			"Messages keep everything but the first number of their IDs, which is that of their shard.\n" +
 			"So stop the clients before you make the backup.",
 		Example: "  ferry backup split all.ferry new.ferry --shard billing='tax.>,orders' --shard web\n" +
-			"  ferry backup split all.ferry new.ferry --shard shop='vhost.shop.>' --user legacy=shop",
+			"  ferry backup split all.ferry new.ferry --shard shop='vhost.shop.>'",
 	}
 	f := c.Flags()
 	shards := f.StringArray("shard", nil, "a shard and its names: SHARD or SHARD=PATTERN,...; may be repeated")
-	users := f.StringArray("user", nil, "let the old clients of a user work in a shard: USER=SHARD; may be repeated")
 	force := f.Bool("force", false, "also move queues whose messages were leased")
 	output := f.StringP("output", "o", outputTable, "table or json")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o, err := splitOptions(*shards, *users, *force)
+		o, err := splitOptions(*shards, *force)
 		if err := mistakes(err, checkOutput(*output), checkNewFile(args[1])); err != nil {
 			return err
 		}
@@ -55,8 +54,8 @@ func (a *app) backupSplit() *cobra.Command {
 }
 
 // splitOptions reads the flags.
-func splitOptions(shards, users []string, force bool) (split.Options, error) {
-	o := split.Options{Homes: map[string]string{}, Force: force}
+func splitOptions(shards []string, force bool) (split.Options, error) {
+	o := split.Options{Force: force}
 	var wrong []error
 	if len(shards) == 0 {
 		wrong = append(wrong, bad("shard", "name at least one new shard"))
@@ -72,16 +71,6 @@ func splitOptions(shards, users []string, force bool) (split.Options, error) {
 			wrong = append(wrong, bad("shard", argumentFault("PATTERN", pattern)))
 		}
 		o.Shards = append(o.Shards, s)
-	}
-	for _, text := range users {
-		user, shard, has := strings.Cut(text, "=")
-		fault := cmp.Or(userFault(user), argumentFault("SHARD", shard))
-		if !has {
-			fault = "write USER=SHARD"
-		} else if o.Homes[user] != "" {
-			fault = "the user is given twice"
-		}
-		wrong, o.Homes[user] = append(wrong, quoted("user", text, fault)), shard
 	}
 	return o, mistakes(wrong...)
 }

@@ -65,7 +65,7 @@ func (x exchangeCommands) unbind() *cobra.Command {
 		Long:  "Remove the binding with this key and these arguments. The exit code is 3 if there is none.",
 	}, "unbound", func(ctx context.Context, conn *client.Conn, b client.Binding) error {
 		list := func(f client.BindingFilter) iter.Seq2[client.BindingInfo, error] { return conn.Bindings(ctx, f) }
-		existed, err := conn.UnbindIfBound(ctx, view.AsStored(b, list))
+		existed, err := conn.Internal().UnbindIfBound(ctx, view.AsStored(b, list))
 		if err == nil && !existed {
 			err = fmt.Errorf("unbind %q: %w: %s has no binding with this key and these arguments; `%v` lists them",
 				b.Source, client.ErrNotFound, destinationText(b), remedy.Ferry("exchange bindings", b.Source))
@@ -103,6 +103,8 @@ func (x exchangeCommands) bindings() *cobra.Command {
 				b, state := view.BindingOf(info), "active"
 				if b.Stopped {
 					state = "stopped"
+				} else if b.NoQueue {
+					state = "no queue"
 				}
 				bindings = append(bindings, b)
 				rows = append(rows, []string{b.Source, destinationText(info.Binding), b.Key, string(b.Arguments), b.Owner, state})

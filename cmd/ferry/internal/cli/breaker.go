@@ -27,10 +27,7 @@ func breakerText(b view.Breaker) string {
 func breakerStateText(b view.Breaker) string {
 	switch b.State {
 	case client.BreakerClosed.String():
-		if b.Failures == b.Outcomes { // always, from machine version 6 on
-			return fmt.Sprintf("closed: %s since the last ack, %d in a row downstream", api.Count(b.Failures, "failure"), b.Downstream)
-		}
-		return fmt.Sprintf("closed: %d of the last %d attempts failed, %d in a row downstream", b.Failures, b.Outcomes, b.Downstream)
+		return fmt.Sprintf("closed: %s since the last ack, %d in a row downstream", api.Count(b.Failures, "failure"), b.Downstream)
 	case client.BreakerOpen.String():
 		if b.ByHand {
 			return "open, by hand: until it is closed"

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,7 +25,7 @@ import (
 // until they find that there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
 	var texts, lines []string
-	for _, page := range []string{"README.md", "docs/guides/concepts.md", "docs/guides/choosing.md", "docs/reference/errors.md", "docs/guides/go-client.md", "docs/reference/queue-settings.md", "docs/reference/server.md", "docs/reference/image.md", "docs/operations/clustering.md", "docs/operations/scaling.md", "docs/operations/tls.md", "docs/operations/recovery.md", "docs/operations/upgrade.md", "docs/operations/systemd.md", "docs/operations/kubernetes.md", "docs/operations/storage.md", "docs/operations/monitoring.md", "docs/internals/replication.md", "docs/guides/schedules.md", "docs/reference/retries.md", "docs/guides/exchanges.md", "docs/reference/policies.md", "docs/guides/tracing.md", "docs/guides/work-queues.md", "docs/guides/retries.md", "docs/guides/dead-letters.md", "docs/guides/publish-subscribe.md", "docs/guides/request-reply.md", "docs/guides/ordering.md", "docs/guides/ttl-and-delays.md", "docs/guides/exactly-once.md", "docs/guides/backpressure.md", "docs/reference/semantics.md", "docs/reference/performance.md", "docs/internals/decisions.md"} {
+	for _, page := range []string{"README.md", "docs/guides/concepts.md", "docs/guides/choosing.md", "docs/reference/errors.md", "docs/guides/go-client.md", "docs/reference/queue-settings.md", "docs/reference/server.md", "docs/reference/image.md", "docs/operations/clustering.md", "docs/operations/scaling.md", "docs/operations/tls.md", "docs/operations/recovery.md", "docs/operations/upgrade.md", "docs/operations/older-releases.md", "docs/operations/systemd.md", "docs/operations/kubernetes.md", "docs/operations/storage.md", "docs/operations/monitoring.md", "docs/internals/replication.md", "docs/guides/schedules.md", "docs/reference/retries.md", "docs/guides/exchanges.md", "docs/reference/policies.md", "docs/guides/tracing.md", "docs/guides/work-queues.md", "docs/guides/retries.md", "docs/guides/dead-letters.md", "docs/guides/publish-subscribe.md", "docs/guides/request-reply.md", "docs/guides/ordering.md", "docs/guides/ttl-and-delays.md", "docs/guides/exactly-once.md", "docs/guides/backpressure.md", "docs/reference/semantics.md", "docs/reference/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		texts = append(texts, string(text))
@@ -106,6 +107,9 @@ func pasteRow(t *testing.T, n *amqptest.Node, p design.Pattern) {
 		args := throughShell(t, command)
 		for j, arg := range args {
 			args[j] = cmp.Or(files[arg], arg)
+		}
+		if i := slices.Index(args, "--timeout"); i >= 0 {
+			args[i+1] = "1m" // a busy machine can need longer than a user would wait
 		}
 		run := func() {
 			r := ferryContext(ctx, map[string]string{urlVariable: n.NativeURL}, "", args...)

@@ -63,11 +63,8 @@ func (a *app) clusterRemove() *cobra.Command {
 	return a.remote(c)
 }
 
-// removed prints the removed server. An older cluster does not return its ID.
+// removed prints the removed server.
 func (a *app) removed(node, serverID string) error {
-	if serverID == "" {
-		return a.done("node", node, "removed")
-	}
 	if a.json() {
 		return printJSON(a.Out, map[string]any{"node": node, "done": "removed", "server_id": serverID})
 	}

@@ -34,7 +34,7 @@ var targets = []lister{queueNames, topicNames}
 // namesOfWord has the names that complete a word in the line of use of a command.
 var namesOfWord = map[string][]lister{
 	"QUEUE": {queueNames}, "TOPIC": {topicNames}, "EXCHANGE": {exchangeNames}, "DESTINATION": {queueNames, exchangeNames},
-	"TARGET": targets, "SHARD": {shardNames}, "NODE": {nodeNames}, "USER": {userNames},
+	"TARGET": targets, "SOURCE": {queueNames, topicNames, exchangeNames}, "SHARD": {shardNames}, "NODE": {nodeNames}, "USER": {userNames},
 }
 
 // namesOfGroup has the names that complete NAME and PREFIX, by the command above.
@@ -43,7 +43,7 @@ var namesOfGroup = map[string][]lister{
 }
 
 var namesOfFlag = map[string][]lister{
-	"to": {queueNames}, "queue": {queueNames}, "died-in": {queueNames}, "reply-to": {queueNames},
+	"to": {queueNames}, "as": {queueNames}, "queue": {queueNames}, "died-in": {queueNames}, "reply-to": {queueNames},
 	settings.Target.Flag: {queueNames}, settings.Exchange.Flag: {exchangeNames},
 	"alternate": {exchangeNames}, "shard": {shardNames}, "without": {shardNames}, "lost": {nodeNames}, "user": {userNames},
 }

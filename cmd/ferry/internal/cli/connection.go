@@ -26,7 +26,8 @@ func (a *app) connectionList() *cobra.Command {
 		Long: "List the clients of all nodes. Those with the oldest lease come first.\n" +
 			"NAME is set by the program (client.WithName in Go). HELD counts messages that its\n" +
 			"consumers got and have not settled, and OLDEST is how long it has had the first of\n" +
-			"them. Speeds are messages a second in the last 10 to 20 s.",
+			"them. Speeds are messages a second in the last 10 to 20 s. A client of AMQP 1.0 has the\n" +
+			"DOOR amqp-1.0, and its links count as CHANNELS.",
 	}
 	stale := staleFlag(c)
 	user := c.Flags().String("user", "", "only the clients of this user; anonymous: those without credentials")
@@ -37,7 +38,7 @@ func (a *app) connectionList() *cobra.Command {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			var missing []client.MissingNode
 			var list []client.ConnectionInfo
-			for i, err := range conn.ConnectionsOf(ctx, *user, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
+			for i, err := range conn.Internal().ConnectionsOf(ctx, *user, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
 				if err != nil {
 					return err
 				}
@@ -52,7 +53,7 @@ func (a *app) connectionList() *cobra.Command {
 					user += " (" + i.Person + ")"
 				}
 				rows = append(rows, []string{i.ID, i.Name, user, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
-					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed), i.Door, some(uint64(i.Channels))})
+					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed), doorText(i), some(uint64(i.Channels))})
 			}
 			a.warnMissing(missing)
 			if a.json() {
@@ -90,6 +91,14 @@ func longestFirst(a, b time.Time) int {
 		return cmp.Compare(b.Unix(), a.Unix())
 	}
 	return a.Compare(b)
+}
+
+// doorText returns one word, because scripts split the table at spaces.
+func doorText(i client.ConnectionInfo) string {
+	if i.Container != "" {
+		return i.Door + "-1.0"
+	}
+	return i.Door
 }
 
 func speedText(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }

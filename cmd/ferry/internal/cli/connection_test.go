@@ -22,18 +22,20 @@ func firstWords(out string) (words []string) {
 
 func TestConnectionAndConsumerLists(t *testing.T) {
 	n := newFakeNode(t)
-	faults := []transport.NodeFault{{Node: "n3", Code: api.CodeUnsupported, Text: "node n3 runs an older build"}}
+	faults := []transport.NodeFault{{Node: "n3", Code: api.CodeNoLeader, Text: "node n3 did not answer"}}
 	leased := time.Now().Add(-time.Hour).UnixMilli()
 	n.replies[transport.QueryConnections] = transport.ConnectionList{Faults: faults, Connections: []transport.ConnectionInfo{
-		{Node: "n1", Number: 7, Name: "idle", Channels: 1900}, {Node: "n1", Number: 8, Name: "busy", Held: 1, HeldSinceMs: leased + 60_000},
+		{Node: "n1", Number: 7, Name: "idle", Channels: 1900}, {Node: "n1", Number: 8, Name: "busy", Door: "amqp", Container: "c1", Held: 1, HeldSinceMs: leased + 60_000},
 		{Node: "n2", Number: 9, Name: "sleeper\x1b[2J", Held: 3, HeldSinceMs: leased, Work: transport.Workload{Settled: 2, PerKilosecond: 1500}}}}
 	r := n.run(ExitOK, "", "connection", "list")
 	require.Equal(t, []string{"n2/9", "n1/8", "n1/7"}, firstWords(r.out), "the one with the oldest lease is first")
 	require.Contains(t, r.out, "1h0m0s")
 	require.Contains(t, r.out, "1.5")
 	require.Regexp(t, `(?m)^n1/7 .* 1900$`, r.out)
+	require.Regexp(t, `(?m)^n1/8 .* amqp-1\.0\b`, r.out)
 	require.NotContains(t, r.out, "\x1b")
-	require.Equal(t, "Incomplete: node n3 runs an older build.\n", r.err)
+	require.Equal(t, "Incomplete: node n3 did not answer.\n", r.err)
+	require.Regexp(t, `"door": ?"amqp",\s*"container": ?"c1"`, n.run(ExitOK, "", "connection", "list", "-o", "json").out)
 
 	n.replies[transport.QueryConsumers] = transport.ConsumerList{Consumers: []transport.ConsumerInfo{
 		{ID: 1, Queue: "orders", Node: "n1", Connection: 7, Name: "idle"},
@@ -50,9 +52,6 @@ func TestConnectionAndConsumerLists(t *testing.T) {
 	require.NotContains(t, list[1], "held_since")
 	require.Subset(t, list[0]["breaker"], map[string]any{"state": "open"})
 	require.NotContains(t, list[1], "breaker")
-
-	n.queryCode = api.CodeUnsupported
-	require.Contains(t, n.run(ExitRefused, "", "consumer", "list").err, "node n1 runs an older build, which cannot list consumers")
 }
 
 func TestConnectionClose(t *testing.T) {

@@ -56,6 +56,8 @@ func (e *execFlags) check(f *consumeFlags) error {
 // runExec runs a command for each message or batch.
 func (a *app) runExec(ctx context.Context, f *consumeFlags, e *execFlags, queue string) error {
 	surviveBrokenPipes()
+	passCommandOutput(a.Out)
+	passCommandOutput(a.Err)
 	x := &executor{worker: newWorker(a), flags: f, batched: e.batch.Size > 0, done: make(chan struct{})}
 	x.command = shell.Command{Line: e.line, Log: x.log, TimeLimit: e.timeLimit}
 	batch := client.BatchOptions{Size: 1}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/server/config"
+)
+
+const (
+	containerVariable = "FERRY_CONTAINER"
+	dataVariable      = "FERRY_DATA"
+	imageData         = "/data"
 )
 
 // imageEnv returns the environment of a container, with further names and values.
@@ -48,7 +55,9 @@ func TestAContainerHasThePortAndTheAccountOfLocalStack(t *testing.T) {
 	all, err := settingsOfDev(imageEnv(t, "FERRY_AWS_ACCOUNT", "000000000000"), devPort)
 	require.NoError(t, err)
 	require.Equal(t, "000000000000", all[0].AWSAccount)
-	require.Equal(t, isSpare(all[0], ":4566"), slices.Contains(all[0].Dev.API, ":4566"))
+	l, err := net.Listen("tcp", ":4566")
+	isFree := err == nil && l.Close() == nil
+	require.Equal(t, isFree, slices.Contains(all[0].Dev.API, ":4566"))
 
 	all, err = settingsOfDev(imageEnv(t, httpVariable, ":4566"), devPort)
 	require.NoError(t, err)
@@ -116,10 +125,10 @@ func TestServerKeepsItsDataInTheVolumeOfRabbitMQ(t *testing.T) {
 		require.NoError(t, os.CopyFS(root, files))
 		env := imageEnv(t, dataVariable, root+imageData, "FERRY_LISTEN", "", "FERRY_GOSSIP", "", "FERRY_BOOTSTRAP_EXPECT", "1")
 		a := &app{imageRoot: root, Streams: Streams{Err: t.Output(), Env: func(name string) (string, bool) { v, ok := env[name]; return v, ok }}}
-		settings, err := a.serverSettings(config.Register(pflag.NewFlagSet("server", pflag.ContinueOnError)))
+		settings, err := a.image().ServerSettings(config.Register(pflag.NewFlagSet("server", pflag.ContinueOnError)))
 		require.NoError(t, err)
 		require.Equal(t, filepath.Join(root, c.want), settings.Data, c)
-		require.Equal(t, settings.Data, a.nodeData(), c)
+		require.Equal(t, settings.Data, a.image().NodeData(), c)
 
 		if c.existing != "" {
 			// Only the data says that this is a server. A user without a password would end dev before it listens.
@@ -139,27 +148,7 @@ func TestCommandsInAContainerUseTheDirectoryOfItsNode(t *testing.T) {
 	for files, want := range map[string]string{"n1/identity.json n1/local.cred": "n1", "n1/identity.json identity.json local.cred": ""} {
 		env := volumeWith(t, files)
 		a := &app{Streams: Streams{Env: func(name string) (string, bool) { return env[name], true }}}
-		require.Equal(t, filepath.Join(env[dataVariable], want), a.nodeData())
-		require.Equal(t, filepath.Join(a.nodeData(), "local.cred"), a.localCredentials())
+		require.Equal(t, filepath.Join(env[dataVariable], want), a.image().NodeData())
+		require.Equal(t, filepath.Join(a.image().NodeData(), "local.cred"), a.image().LocalCredentials())
 	}
-}
-
-func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
-	const old = "/var/lib/rabbitmq"
-	for _, c := range []struct{ mounts, existing, want string }{
-		{"", "", "/data"},
-		{old, "", old + "/ferrymq"},
-		{old + " " + old + "/mnesia", "", old + "/mnesia/ferrymq"},
-		{old + "/.erlang.cookie", "", "/data"},
-		{old + " /data", "", "/data"},
-		{old + " /data", old + "/ferrymq", old + "/ferrymq"},
-		{old, "/data", "/data"},
-	} {
-		mounts := "9 2 8:0 /volumes/" + strings.Repeat("7d", 32) + "/_data /data rw\n"
-		for at := range strings.FieldsSeq(c.mounts) {
-			mounts += "9 2 8:0 /volumes/shop/_data " + at + " rw\n"
-		}
-		require.Equal(t, c.want, keptDir(fstest.MapFS{"proc/self/mountinfo": {Data: []byte(mounts)}, (c.existing + "/n1")[1:]: {}}), c)
-	}
-	require.Equal(t, old+"/ferrymq", keptDir(fstest.MapFS{old[1:] + "/ferrymq/group-0": {}}), "the data of a server")
 }

@@ -67,8 +67,7 @@ func testDeadLetterTarget(t *testing.T, r *shardRig) {
 
 	r.ok("queue create quick --durability memory", "queue create quicker --durability memory --dead-letter-to quick")
 	conn := r.admin
-	//lint:ignore SA1019 programs use it
-	require.ErrorIs(t, conn.ChangeQueueOptions(t.Context(), "jobs", client.OptionsChange{DeadLetterTarget: new("quick")}), client.ErrOtherShard)
+	require.ErrorIs(t, conn.Internal().ChangeOptions(t.Context(), "jobs", client.OptionsChange{DeadLetterTarget: new("quick")}), client.ErrOtherShard)
 	_, err := conn.CreateQueueWithOptions(t.Context(), "slow", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "quick"})
 	require.ErrorIs(t, err, client.ErrOtherShard)
 }
@@ -81,12 +80,10 @@ func testLabelsAndBackup(t *testing.T, r *shardRig) {
 		require.NoError(t, err)
 		require.Equal(t, want, found)
 	}
-	//lint:ignore SA1019 programs use it
-	require.NoError(t, conn.ChangeQueueOptions(ctx, "kept.a", client.OptionsChange{RemoveLabels: []string{"old"}}))
+	require.NoError(t, conn.Internal().ChangeOptions(ctx, "kept.a", client.OptionsChange{RemoveLabels: []string{"old"}}))
 	delete(labels, "old")
 	huge := client.OptionsChange{SetLabels: map[string]string{"n": strings.Repeat("x", 3<<20)}}
-	//lint:ignore SA1019 programs use it
-	require.ErrorIs(t, conn.ChangeQueueOptions(ctx, "kept.a", huge), client.ErrTooLarge)
+	require.ErrorIs(t, conn.Internal().ChangeOptions(ctx, "kept.a", huge), client.ErrTooLarge)
 
 	file := filepath.Join(t.TempDir(), "backup")
 	r.ok("backup create "+file, "queue delete kept.a", "backup restore "+file+" --queues kept.a")

@@ -21,8 +21,8 @@ func exportCommand(a *app) *cobra.Command {
 		Use:   "export",
 		Short: "Print all definitions as YAML",
 		Long: "Print all definitions of the cluster as YAML for `ferry apply`: shards, vhosts, policies, queues,\n" +
-			"topics, subscriptions, exchanges, bindings and schedules. Defaults are left out, and so are\n" +
-			"messages, users, temporary queues and what is paused or not.",
+			"topics, subscriptions, exchanges, bindings, schedules and histories. Defaults are left out,\n" +
+			"and so are messages, users, temporary queues and what is paused or not.",
 		Example: "  ferry export > ferry.yaml\n  ferry export --prefix billing. > billing.yaml",
 	}
 	prefix := c.Flags().String("prefix", "", "only the names that begin with this; the file keeps it, so that --prune deletes no others")
@@ -59,8 +59,8 @@ func applyCommand(a *app) *cobra.Command {
 	}
 	var o definitions.Options
 	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "only print the difference")
-	c.Flags().BoolVar(&o.Prune, "prune", false, "permanently delete what the file lacks, but no queue with messages or consumers")
-	c.Flags().BoolVar(&o.Force, "force", false, "with --prune: also delete queues with consumers, messages or dead letters; the messages are lost")
+	c.Flags().BoolVar(&o.Prune, "prune", false, "permanently delete what the file lacks, but no queue or history with messages or consumers")
+	c.Flags().BoolVar(&o.Force, "force", false, "with --prune: also delete queues and histories with consumers, messages or dead letters; the messages are lost")
 	c.Flags().BoolVar(&o.Strict, "strict", false, "change nothing if a durable queue, exchange or binding of RabbitMQ's file would be left out")
 	c.Flags().BoolVar(&o.Users, "users", false, "also add the users of RabbitMQ's file, with their passwords and permissions")
 	c.Flags().BoolVar(&o.UpdateUsers, "update-users", false, "like --users, and also update existing users; with --force even if a subscription stops or no administrator is left")

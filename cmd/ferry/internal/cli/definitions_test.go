@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
 	fieldtable "github.com/ferrymq/ferrymq/transport/table"
@@ -77,9 +78,9 @@ func unusualSettings(t *testing.T) client.QueueSettings {
 	var q settings.Queue
 	for i, s := range settings.WithoutOptions() {
 		n := int64(30 + i)
-		v := map[settings.Kind]any{settings.Count: n << 20, settings.Size: n << 20, settings.Number: n, settings.Duration: n * 1000, settings.Switch: true}[s.Kind]
+		v := map[settingtable.Kind]any{settingtable.Count: n << 20, settingtable.Size: n << 20, settingtable.Number: n, settingtable.Duration: n * 1000, settingtable.Switch: true}[s.Kind]
 		v = s.FromJSON(v)
-		if s.Kind == settings.Word {
+		if s.Kind == settingtable.Word {
 			v = s.Words[1]
 		}
 		require.NoError(t, s.Check(v), s.Flag)
@@ -91,7 +92,7 @@ func unusualSettings(t *testing.T) client.QueueSettings {
 func unusualOptions() client.QueueOptions {
 	var q settings.Queue
 	for _, s := range settings.All {
-		if s.Kind == settings.Switch {
+		if s.Kind == settingtable.Switch {
 			s.Set(&q, true)
 		} else if s.IsOption() && !s.IsText() {
 			s.Set(&q, s.FromJSON(min(cmp.Or(s.Max, 1000), 86_400_000)))
@@ -103,10 +104,8 @@ func unusualOptions() client.QueueOptions {
 // useEveryFeature sets a cluster up without the package definitions.
 func useEveryFeature(s site) {
 	ctx, c := s.Context(), s.node.Conn
-	s.node.AddUser(&access.User{Name: "legacy"})
-	s.node.AddUser(&access.User{Name: "older"})
 	for _, line := range []string{
-		"shard create billing tax.> --replicas 1 --user legacy", "shard create web --count 2", "shard assign web-1 special --user older",
+		"shard create billing tax.> --replicas 1", "shard create web --count 2", "shard assign web-1 special",
 		"shard create fast quick --durability memory", "shard unassign fast fast.>", "shard assign main billing.old",
 		"queue create billing.old", "queue create tax.eu", "queue create web.eu.orders", "queue create quick --durability memory",
 		"queue create plain --failure-limit unlimited --starvation-guard off --max-ready 0 --dead-letter-to gone",
@@ -114,6 +113,7 @@ func useEveryFeature(s site) {
 		"topic subscribe news reader --durability memory", "topic create events",
 		"topic subscribe events mails --filter *.paid --required --overflow drop-oldest --unique --dlq-ttl 3d",
 		"queue update mails --dead-letter-to plain", "queue pause plain", "exchange create site --durability memory",
+		"keep events --for 2d --max-bytes 1MiB --max-memory 64KiB",
 	} {
 		s.want(ExitOK, line)
 	}
@@ -128,6 +128,7 @@ func useEveryFeature(s site) {
 			Alternate: "amq.fanout", Labels: map[string]string{"a": "b"}})),
 		errorOf(c.CreateExchange(ctx, "by-user", client.Exchange{Type: client.ExchangeConsistentHash, HashHeader: "user"})),
 		errorOf(c.CreateExchange(ctx, "by-id", client.Exchange{Type: client.ExchangeConsistentHash, HashProperty: "message_id"})),
+		c.Keep(ctx, "by-id", client.HistorySettings{Exchange: true, For: time.Hour, Shared: true}),
 		c.Bind(ctx, client.Binding{Source: "by-user", Destination: "plain", Key: "2"}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments.Without("n").With("n", fieldtable.Int(7))}),
@@ -176,6 +177,14 @@ func TestApplyRaisesReplicasAndNeverLowersThem(t *testing.T) {
 	assert.NotContains(t, s.export(), "replicas")
 }
 
+func TestAFileWithTheUsersOfAShardIsAppliedWithANote(t *testing.T) {
+	t.Parallel()
+	s, file := newSite(t), "shards: [{name: billing, users: [legacy]}]"
+	assert.Contains(t, s.want(ExitOK, "apply -", file), "users are no longer assigned to shards")
+	s.want(ExitOK, "apply - --dry-run", file)
+	assert.NotContains(t, s.export(), "legacy")
+}
+
 func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	t.Parallel()
 	from, to := newSite(t), newSite(t)
@@ -196,13 +205,11 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	}
 	const message = ".Schedules.Schedule.Message."
 	assert.ElementsMatch(t, []string{".Prefix", ".SeenBy", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
-		".LeftOut", ".users", ".ofRabbitMQ", ".ofElasticMQ", ".edits", ".Policies.Policy.Owner",
-		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin", message + "ReplyQueue"},
+		".LeftOut", ".users", ".asQuorum", ".ofRabbitMQ", ".ofElasticMQ", ".edits", ".Policies.Policy.Owner",
+		".Histories.SourceDeleted", // a fresh cluster skips such a history
+		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin", message + "ReplyQueue", message + "ReplayOf"},
 		unused, "a field of the client is not in the file")
 
-	assert.Contains(t, to.want(ExitRefused, "apply -", file), "the cluster has no user legacy")
-	to.node.AddUser(&access.User{Name: "legacy"})
-	to.node.AddUser(&access.User{Name: "older"})
 	assert.Contains(t, to.want(ExitDiffers, "apply - --dry-run", file), "+ shard billing\n    replicas: 1\n")
 	assert.Equal(t, "queues: []\n", to.export())
 	to.want(ExitOK, "apply -", file)
@@ -262,8 +269,8 @@ func TestApplyHasAnExitCodeForEachKindOfMistake(t *testing.T) {
 	s.want(ExitUsage, "apply - --prune", "")
 	s.want(ExitUsage, "apply - --force", "queues: []")
 	s.want(ExitUsage, "apply "+t.TempDir())
-	s.env["FERRY_URL"] = doortest.Start(t, "--machine-version", "2").NativeURL
-	assert.Contains(t, s.want(ExitRefused, "apply -", "exchanges: [{name: x}]"), "this needs machine version 3")
+	s.want(ExitOK, "topic create taken")
+	assert.Contains(t, s.want(ExitRefused, "apply -", "queues: [{name: taken}]"), "topic")
 }
 
 func TestApplyCountsWhatIsLeftOutAndAddsUsersOnDemand(t *testing.T) {

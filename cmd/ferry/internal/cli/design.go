@@ -84,9 +84,6 @@ func (a *app) design() *cobra.Command {
 				return usagef("--%s: %w", f.Name, err)
 			}
 		}
-		if !flags.Changed("throughput") {
-			needs.Throughput = design.AssumedThroughput
-		}
 		s, err := o.choose(queue, needs, change)
 		if err != nil {
 			return err
@@ -186,16 +183,20 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	if !f.Backlog.Grows {
 		gone = "gone " + design.About(f.Backlog.Gone) + " later"
 	}
-	err := fields(a.Out,
+	pairs := []string{
 		"Handlers", fmt.Sprintf("%d: %d processes with %d each, and a prefetch of %d", s.Processes*s.Concurrency, s.Processes, s.Concurrency, s.Prefetch),
 		"Busy", busyText(f),
 		"Throughput", s.ThroughputText(),
 		"Wait", wait,
 		"Backlog", fmt.Sprintf("%s messages after an outage of %s, %s", design.Number(float64(f.Backlog.Most)), design.About(f.Backlog.Outage), gone),
 		"Each node", fmt.Sprintf("%s of memory, %s of disk", bytesText(f.Memory), bytesText(f.Disk)),
-		"Network", bytesText(f.Network)+" a second from the leader, at the highest rate",
-		"Disk writes", "up to "+bytesText(f.DiskWrites)+" a second on each node, at the highest rate while a backlog grows",
-	)
+		"Network", bytesText(f.Network) + " a second from the leader, at the highest rate",
+		"Disk writes", "up to " + bytesText(f.DiskWrites) + " a second on each node, at the highest rate while a backlog grows",
+	}
+	if h := s.History(); h != nil {
+		pairs = append(pairs, "History", h.String())
+	}
+	err := fields(a.Out, pairs...)
 	if err != nil {
 		return err
 	}

@@ -64,8 +64,8 @@ func (a *app) dev() *cobra.Command {
 }
 
 func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (err error) {
-	if a.inContainer() {
-		f.data = cmp.Or(f.data, a.containerData())
+	if a.image().InContainer() {
+		f.data = cmp.Or(f.data, a.image().DevData())
 	}
 	dir := f.data
 	if dir == "" {
@@ -126,16 +126,10 @@ func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (er
 
 // devSettings returns the settings of the nodes. The data of three nodes needs three in a container, too.
 func (a *app) devSettings(f *devFlags, given *pflag.FlagSet, dir string) ([]*config.Config, error) {
-	if !a.inContainer() || pathExists(dir, "n2") {
-		return f.settings(dir, a.founding(f.definitions, false))
+	if !a.image().InContainer() || pathExists(dir, "n2") {
+		return f.settings(dir, a.image().Founding(f.definitions, false))
 	}
-	if f.port == 0 {
-		return nil, usagef("--port: a container needs ports that are known; %s=false runs three nodes on free ones", containerVariable)
-	}
-	if err := a.checkDataOfServer(dir); err != nil {
-		return nil, err
-	}
-	c, err := a.containerSettings(f, given, dir)
+	c, err := a.image().DevSettings(f.port, given, dir)
 	if err != nil {
 		return nil, usageError{err}
 	}

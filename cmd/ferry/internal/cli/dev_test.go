@@ -80,19 +80,9 @@ func (d *devServer) run(t *testing.T, code int, in string, args ...string) ran {
 	return r
 }
 
-// refusedUntilTimeout runs a command with a short timeout, which is refused for a cause until that
-// timeout ends. If the timeout ends during an attempt, the command rightly reports an unknown
-// outcome or the timeout instead of the cause. It is then run again.
 func refusedUntilTimeout(t *testing.T, url, cause, in string, args ...string) ran {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; {
-		r := ferry(t, map[string]string{"FERRY_URL": url}, in, args...)
-		if r.code == ExitUnavailable && strings.Contains(r.err, cause) {
-			return r
-		}
-		require.Contains(t, []int{ExitUnavailable, ExitUnknown}, r.code, r.err)
-		require.True(t, time.Now().Before(deadline), "want %q, got: %s", cause, r.err)
-	}
+	return repeatUntilRefused(t, cause, func() ran { return ferry(t, map[string]string{"FERRY_URL": url}, in, args...) })
 }
 
 // TestDev runs the commands against three nodes.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -121,8 +122,22 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 		if err != nil && result.Matched == 0 {
 			return err // nothing was moved
 		}
+		if warning := letters.Parked(&info); o.Follow && warning != "" {
+			a.say("Warning: %s.", warning)
+		}
+		if ids := distinct(o.IDs); err == nil && result.Matched > 0 && result.Matched < ids {
+			a.say("Warning: no message matches %d of the %d IDs.", ids-result.Matched, ids)
+		}
 		return errors.Join(r.ended(o, result, err), a.printRedrive(o, result))
 	})
+}
+
+func distinct(ids []client.MessageID) int {
+	set := map[client.MessageID]bool{}
+	for _, id := range ids {
+		set[id] = true
+	}
+	return len(set)
 }
 
 // ended returns the error of a redrive that ended early or had messages refused.

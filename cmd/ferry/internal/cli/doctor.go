@@ -29,7 +29,7 @@ func (a *app) doctor() *cobra.Command {
 			"that it has the data while another node runs under the same name.",
 		Example: "  ferry doctor --data /var/lib/ferry",
 	}
-	data := c.Flags().String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
+	data := c.Flags().String("data", a.image().NodeData(), "the node's data directory (FERRY_DATA)")
 	removed := c.Flags().Bool("removed", false, "only check whether the node was removed, and not given up in a recovery")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {

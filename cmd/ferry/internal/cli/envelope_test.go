@@ -5,7 +5,6 @@ package cli
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,9 +42,8 @@ func TestCommandsShowAnEnvelopeAsTextAndKeepIt(t *testing.T) {
 	o := newOneNode(t)
 	p := o.start(t)
 	conn := dialEnvelopes(t, o.url)
-	_, err := conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{Labels: map[string]string{"needs": "version 3"}})
-	require.NoError(t, err)
-	_, err = conn.Publish(t.Context(), "q", amqpMessage("typo"))
+	require.NoError(t, conn.CreateQueue(t.Context(), "q", client.QueueSettings{}))
+	_, err := conn.Publish(t.Context(), "q", amqpMessage("typo"))
 	require.NoError(t, err)
 
 	require.Regexp(t, `EXCHANGE +ROUTING KEY.*\n.* events +order.paid`, asked(t, o.url, "", "message", "browse", "q"))
@@ -65,27 +63,4 @@ func TestCommandsShowAnEnvelopeAsTextAndKeepIt(t *testing.T) {
 	dump := ferry(t, map[string]string{"FERRY_DATA": o.args[4]}, "", "log", "dump")
 	require.Equal(t, ExitOK, dump.code, dump.err)
 	require.Regexp(t, `"typo".*"exchange":"events","routing_key":"order.paid"`, dump.out)
-}
-
-// Restoring queues is the only way to bring messages back to a cluster of an earlier release.
-func TestRestoreBelowMachineVersion3MakesEnvelopesText(t *testing.T) {
-	t.Parallel()
-	from, to := newOneNode(t), newOneNode(t)
-	to.args = append(to.args, "--machine-version", "2")
-	programs := []*program{from.start(t), to.start(t)}
-	conn := dialEnvelopes(t, from.url)
-	_, err := conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{Labels: map[string]string{"needs": "version 3"}})
-	require.NoError(t, err)
-	_, err = conn.PublishBatch(t.Context(), "q", []client.Message{amqpMessage("one"), {Body: []byte("two")}, amqpMessage("three")})
-	require.NoError(t, err)
-	file := filepath.Join(t.TempDir(), "backup")
-	asked(t, from.url, "", "backup", "create", file)
-
-	ran := ferry(t, map[string]string{"FERRY_URL": to.url}, "", "backup", "restore", file, "--queues", "q")
-	require.Equal(t, ExitOK, ran.code, ran.err)
-	require.Equal(t, 1, strings.Count(ran.err, "Left out: the envelopes"), ran.err)
-	require.Regexp(t, `"header":{"n":\["7"\],"reply-to":\["any text"\]},"content_type":"text/plain","body":"one".*\n.*"two".*\n.*"three"`,
-		asked(t, to.url, "", "message", "browse", "q", "--body", "-o", "json"))
-	require.NoError(t, conn.Close())
-	endAll(t, programs, os.Kill)
 }

@@ -14,9 +14,8 @@ import (
 )
 
 // The released program, and so the released Go client, works on a cluster that AMQP programs use.
-func TestOldClientsReadWhatAMQPHasStored(t *testing.T) { withOldClients(t, readWhatAMQPHasStored) }
-
-func readWhatAMQPHasStored(t *testing.T, program string) {
+func TestOldClientsReadWhatAMQPHasStored(t *testing.T) {
+	program := releasedProgram(t)
 	r, ctx, host := startShardRig(t, 3, nodes.Options{}), t.Context(), vhost.Name("shop")
 	r.awaitOutput("cluster status", newestVersion)
 	old := func(node int, args ...string) string {

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -21,9 +22,33 @@ type exchangeRig struct {
 	node *doortest.Node
 }
 
+func (x exchangeRig) try(line string) ran {
+	return ferry(x.t, map[string]string{credentialsVariable: secure.Folder(filepath.Dir(x.node.Config.Secure)).Admin()}, "", strings.Fields(line)...)
+}
+
+// repeatUntilRefused runs a command with a short timeout, which is refused for a cause until that
+// timeout ends. If the timeout ends during an attempt, the command rightly reports an unknown
+// outcome or the timeout instead of the cause. It is then run again.
+func repeatUntilRefused(t *testing.T, cause string, command func() ran) ran {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; {
+		r := command()
+		if r.code == ExitUnavailable && strings.Contains(r.err, cause) {
+			return r
+		}
+		require.Contains(t, []int{ExitUnavailable, ExitUnknown}, r.code, r.err)
+		require.True(t, time.Now().Before(deadline), "want %q, got: %s", cause, r.err)
+	}
+}
+
+func (x exchangeRig) runUntilRefused(line, cause string) string {
+	x.t.Helper()
+	return repeatUntilRefused(x.t, cause, func() ran { return x.try(line) }).err
+}
+
 func (x exchangeRig) run(code int, line string) ran {
 	x.t.Helper()
-	r := ferry(x.t, map[string]string{credentialsVariable: secure.Folder(filepath.Dir(x.node.Config.Secure)).Admin()}, "", strings.Fields(line)...)
+	r := x.try(line)
 	require.Equal(x.t, code, r.code, "%s: %s", line, r.err)
 	return r
 }
@@ -163,7 +188,7 @@ func TestADefaultExchangeAddsTheMessagesOfAllShards(t *testing.T) {
 	}
 	for _, prefix := range []string{"", "vhost.shop."} {
 		var all []client.ExchangeInfo
-		for e, err := range node.Conn.BuiltInExchanges(t.Context(), prefix) {
+		for e, err := range node.Conn.Internal().BuiltInExchanges(t.Context(), prefix) {
 			require.NoError(t, err)
 			all = append(all, e)
 		}
@@ -172,22 +197,4 @@ func TestADefaultExchangeAddsTheMessagesOfAllShards(t *testing.T) {
 	x.ok("exchange bind amq.fanout vhost.shop.q", "exchange publish amq.fanout hello")
 	require.Regexp(t, `Messages: +1 in, 1 out`, x.ok("exchange show amq.fanout"))
 	require.Contains(t, x.ok("exchange list amq.f -o json"), `"published_in":1,"published_out":1`)
-}
-
-func TestReplayAsInTheManual(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/guides/exchanges.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(strings.ReplaceAll(string(page), "'", ""), "\n## Replay\n")
-	blocks := strings.Split(section, "```")
-	keep, replay := strings.Split(blocks[1], "\nferry ")[1:], strings.Split(blocks[3], "\nferry ")[1:]
-
-	x := exchangeRig{t, doortest.StartSecure(t)}
-	x.ok("queue create invoices", "exchange create orders --type topic", "exchange bind orders invoices --key order.*.paid")
-	x.ok(keep...)
-	x.ok("exchange publish orders one --key order.eu.paid", "exchange publish orders two --key order.us.paid")
-	require.Equal(t, "one\ntwo\n", x.ok("consume invoices --count 2"))
-	x.ok(replay...)
-	require.Contains(t, x.ok("queue show archive -o json"), `"ready":0,`)
-	require.Equal(t, "one\ntwo\n", x.ok("consume invoices --count 2"))
 }

@@ -19,58 +19,47 @@ import (
 // newestVersion is what ferry cluster status prints once the machine version is raised.
 var newestVersion = fmt.Sprintf("machine version %d\n", machine.VersionCurrent)
 
-// --if-missing changes no existing queue, topic or subscription, in every machine version.
-// It refuses a name that belongs to something else.
+// --if-missing changes no existing queue, topic or subscription. It refuses a name that belongs to something else.
 func TestIfMissing(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{"1", "2", "3"} {
-		t.Run("machine version "+version, func(t *testing.T) {
-			o := newOneNode(t)
-			o.args = append(o.args, "--machine-version", version)
-			env := map[string]string{"FERRY_URL": o.url, "FERRY_TIMEOUT": patience}
-			o.start(t)
-			run := func(code int, args ...string) string {
-				t.Helper()
-				r := ferry(t, env, "", args...)
-				require.Equal(t, code, r.code, "%s%s", r.out, r.err)
-				return r.out + r.err
-			}
-			require.Eventually(t, func() bool {
-				return strings.Contains(run(ExitOK, "cluster", "status", "-o", "json"), `"machine_version":`+version+`,"machine_version_note"`)
-			}, time.Minute, 20*time.Millisecond)
-			for _, c := range [][]string{{"queue", "create", "q"}, {"topic", "create", "t"}, {"topic", "subscribe", "t", "s"}} {
-				create := append(c, "--if-missing")
-				other := append(create, "--max-messages", "7")
-				if c[1] == "create" && c[0] == "topic" {
-					other = append(create, "--dedup-window", "1m", "--dedup-capacity", "9")
-				}
-				require.Contains(t, run(ExitOK, create...), " created\n")
-				require.Contains(t, run(ExitOK, create...), " exists\n")
-				require.Contains(t, run(ExitOK, other...), " exists, with other settings\n")
-				require.Contains(t, run(ExitOK, append(other, "-o", "json")...), `"done":"exists","other_settings":true`)
-				require.Contains(t, run(ExitOK, create...), " exists\n", "it was changed")
-			}
-			for want, create := range map[string]string{
-				"the queue is a subscription": "queue create s",
-				"the name is a topic's":       "queue create t",
-				"the name is a queue's":       "topic create q",
-				"(not a subscription)":        "topic subscribe t q",
-				"(another filter)":            "topic subscribe t s --filter a",
-				"cannot be used with":         "topic subscribe t new --session",
-			} {
-				code := ExitRefused
-				if strings.Contains(create, "--session") {
-					code = ExitUsage
-				}
-				require.Contains(t, run(code, append(strings.Fields(create), "--if-missing")...), want)
-			}
-			run(ExitOK, "topic", "create", "other")
-			require.Contains(t, run(ExitRefused, "topic", "subscribe", "other", "s", "--if-missing"), "(another topic)")
-			if version == "2" {
-				testOneCreates(t, o.url)
-			}
-		})
+	o := newOneNode(t)
+	env := map[string]string{"FERRY_URL": o.url, "FERRY_TIMEOUT": patience}
+	o.start(t)
+	run := func(code int, args ...string) string {
+		t.Helper()
+		r := ferry(t, env, "", args...)
+		require.Equal(t, code, r.code, "%s%s", r.out, r.err)
+		return r.out + r.err
 	}
+	for _, c := range [][]string{{"queue", "create", "q"}, {"topic", "create", "t"}, {"topic", "subscribe", "t", "s"}} {
+		create := append(c, "--if-missing")
+		other := append(create, "--max-messages", "7")
+		if c[1] == "create" && c[0] == "topic" {
+			other = append(create, "--dedup-window", "1m", "--dedup-capacity", "9")
+		}
+		require.Contains(t, run(ExitOK, create...), " created\n")
+		require.Contains(t, run(ExitOK, create...), " exists\n")
+		require.Contains(t, run(ExitOK, other...), " exists, with other settings\n")
+		require.Contains(t, run(ExitOK, append(other, "-o", "json")...), `"done":"exists","other_settings":true`)
+		require.Contains(t, run(ExitOK, create...), " exists\n", "it was changed")
+	}
+	for want, create := range map[string]string{
+		"the queue is a subscription": "queue create s",
+		"the name is a topic's":       "queue create t",
+		"the name is a queue's":       "topic create q",
+		"(not a subscription)":        "topic subscribe t q",
+		"(another filter)":            "topic subscribe t s --filter a",
+		"cannot be used with":         "topic subscribe t new --session",
+	} {
+		code := ExitRefused
+		if strings.Contains(create, "--session") {
+			code = ExitUsage
+		}
+		require.Contains(t, run(code, append(strings.Fields(create), "--if-missing")...), want)
+	}
+	run(ExitOK, "topic", "create", "other")
+	require.Contains(t, run(ExitRefused, "topic", "subscribe", "other", "s", "--if-missing"), "(another topic)")
+	testOneCreates(t, o.url)
 }
 
 // testOneCreates: if many services create a queue at the same time, exactly one call returns

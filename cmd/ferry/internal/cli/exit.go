@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/image"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/split"
@@ -64,6 +65,7 @@ var exits = []struct {
 }{
 	{client.ErrUnknownOutcome, ExitUnknown},
 	{context.Canceled, ExitInterrupted},
+	{image.ErrUsage, ExitUsage},
 	{errDiffers, ExitDiffers},
 	{server.ErrDefinitions, ExitUsage},
 	{server.ErrFounding, ExitUsage},
@@ -83,6 +85,7 @@ var exits = []struct {
 	{client.ErrCredentials, ExitUsage},
 	{client.ErrConflict, ExitRefused},
 	{client.ErrInUse, ExitRefused},
+	{client.ErrIncomplete, ExitRefused},
 	{client.ErrUnroutable, ExitRefused},
 	{client.ErrRefused, ExitRefused},
 	{client.ErrTooLarge, ExitRefused},

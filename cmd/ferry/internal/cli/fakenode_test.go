@@ -123,7 +123,7 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 		}
 		c.send(transport.OpHelloOK, f.Stream, transport.HelloOK{
 			Version: 1, Node: "n1", FrameMax: transport.FrameMax, MessageMax: api.MaxMessageBytes,
-			MessagesMax: api.MaxItems, WindowMax: api.WindowOperations, HeartbeatMs: 2000,
+			MessagesMax: api.MaxItems, WindowMax: api.WindowOperations, HeartbeatMs: 2000, MachineVersion: api.VersionServed,
 			Groups: []transport.GroupInfo{{Leader: "n1", Term: 1}},
 		})
 	case transport.OpPing:

@@ -4,20 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
-	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/image"
 	"github.com/ferrymq/ferrymq/server/config"
 )
 
-const (
-	httpVariable    = "FERRY_HTTP"
-	healthAnswerMax = 4 << 10
-)
+const httpVariable = image.HTTPVariable
 
 // health checks whether a node is ready. A container without a shell can use it as
 // its health check.
@@ -44,7 +39,7 @@ func (a *app) health() *cobra.Command {
 		if err != nil {
 			return usagef("%s: %v", from.name("http", httpVariable), err)
 		}
-		answer, err := askReady(ctx, "http://"+local+"/readyz")
+		answer, err := image.AskReady(ctx, "http://"+local+"/readyz")
 		if err != nil {
 			text := err.Error()
 			if from == fromVariable {
@@ -63,29 +58,8 @@ func (a *app) httpAdvice(err error) string {
 	if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
 		return ""
 	}
-	if !a.inContainer() {
+	if !a.image().InContainer() {
 		return addressAdvice(httpVariable)
 	}
-	// The image sets the variable, and a health check does not see the node's flags.
-	return "; if the node has another HTTP address from --http or --port, set " + httpVariable + " to that address in the container's environment"
-}
-
-func askReady(ctx context.Context, page string) (string, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, page, nil)
-	if err != nil {
-		return "", err
-	}
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		return "", err
-	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, healthAnswerMax))
-	if e := response.Body.Close(); err == nil {
-		err = e
-	}
-	answer := strings.TrimSpace(string(body))
-	if err == nil && response.StatusCode != http.StatusOK {
-		err = errors.New(answer)
-	}
-	return answer, err
+	return image.HTTPAdvice
 }

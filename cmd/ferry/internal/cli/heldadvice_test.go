@@ -80,7 +80,6 @@ func TestTheAdvisedCommandsFreeThePublishersOfAHeldQueue(t *testing.T) {
 		"purge":                 {command: "queue purge"},
 		"protect":               {setup: protect(policy.Protection.String()), command: "--max-ready"},
 		"former protect":        {setup: protect(`{"drop-dead-letters":false}`), command: "--keep-rejected"},
-		"dead letters":          {setup: protect(`{"drop-dead-letters":false}`), arguments: amqp.Table{"x-max-length": 10}, command: ".dlq"},
 		"dead-letter exchange":  {arguments: amqp.Table{"x-dead-letter-exchange": "amq.fanout"}, command: "drop-new"},
 		"subscription":          {setup: "ferry topic subscribe news audit --max-messages 1000000", topic: true, command: "drop-new"},
 		"required subscription": {setup: "ferry topic subscribe news audit --max-messages 1000000 --required", topic: true, command: "queue delete"},
@@ -89,11 +88,7 @@ func TestTheAdvisedCommandsFreeThePublishersOfAHeldQueue(t *testing.T) {
 			if testing.Short() && title != "protect" {
 				t.Skip("long")
 			}
-			flags := littleMemory
-			if c.command == ".dlq" { // later versions need a million overflowed messages for a hold
-				flags = append([]string{"--machine-version", "8"}, flags...)
-			}
-			n := amqptest.Start(t, flags...)
+			n := amqptest.Start(t, littleMemory...)
 			run := func(args ...string) string {
 				r := ferry(t, map[string]string{"FERRY_URL": n.NativeURL}, "", args...)
 				require.Equal(t, ExitOK, r.code, r.err)
@@ -126,6 +121,8 @@ func TestTheAdvisedCommandsFreeThePublishersOfAHeldQueue(t *testing.T) {
 			require.Equal(t, http.StatusOK, ready.StatusCode)
 			status := run("cluster", "status")
 			require.Contains(t, status, "problem: queue "+shown+" is held")
+			require.Contains(t, run("queue", "list", queue), "publishers wait")
+			require.Regexp(t, `State: +publishers wait`, run("queue", "show", queue))
 			require.Contains(t, run("cluster", "status", "-o", "json"), `"queue":"`+queue+`","remedies":[{`)
 			offers := regexp.MustCompile(`(?m)^(.*)\n +(ferry .*)$`).FindAllStringSubmatch(status, -1)
 			run(throughShell(t, offers[0][2])...) // the first only reads

@@ -77,7 +77,7 @@ func (i *idleness) check(ctx context.Context, conn *client.Conn, queue string) (
 	began := time.Now()
 	q, err := conn.Queue(ctx, queue)
 	if err == nil && q.Delivered > 0 { // nodes that do not count them have no large messages
-		err = conn.AwaitDeliveries(ctx, queue)
+		err = conn.Internal().AwaitDeliveries(ctx, queue)
 	}
 	if i.mayBeBehindLarge(err) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return lastLook, nil

@@ -11,6 +11,7 @@ import (
 // licences has the licence of each module in the binary, as SPDX expressions. A test compares
 // them with the files of the modules.
 var licences = map[string]string{
+	"github.com/Azure/go-amqp":                "MIT",
 	"github.com/HdrHistogram/hdrhistogram-go": "MIT",
 	"github.com/anishathalye/porcupine":       "MIT",
 	"github.com/armon/go-metrics":             "MIT",
@@ -74,6 +75,7 @@ var licences = map[string]string{
 	"golang.org/x/sync":                       "BSD-3-Clause",
 	"golang.org/x/sys":                        "BSD-3-Clause",
 	"golang.org/x/term":                       "BSD-3-Clause",
+	"golang.org/x/text":                       "BSD-3-Clause",
 	"golang.org/x/time":                       "BSD-3-Clause",
 	"google.golang.org/protobuf":              "BSD-3-Clause",
 }

@@ -30,7 +30,7 @@ func (a *app) logDump() *cobra.Command {
 	}
 	var o logdump.Options
 	f := c.Flags()
-	f.StringVar(&o.Data, "data", a.nodeData(), "the node's data directory (FERRY_DATA)")
+	f.StringVar(&o.Data, "data", a.image().NodeData(), "the node's data directory (FERRY_DATA)")
 	f.StringVar(&o.Shard, "shard", "", "name of the shard (default: main)")
 	f.Uint32Var(&o.Group, "group", 0, "Raft group")
 	f.BoolVar(&o.Source, "source", false, "read the log of a replica that has retired for a recovery, in group-G.source")

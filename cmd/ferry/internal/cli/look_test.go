@@ -141,10 +141,11 @@ func TestTrace(t *testing.T) {
 	n.replies[transport.QueryTimeline] = transport.TraceReply{FromIndex: 5, FromMs: 1_000}
 	r := n.run(ExitNotFound, "", "trace", "0-17-3")
 	require.Contains(t, r.err, "the log from entry 5 on, 1970-01-01T00:00:01Z")
+	id := transport.BrowseID{Index: 17, Position: 3}
 	n.replies[transport.QueryTimeline] = transport.TraceReply{FromIndex: 1, Events: []transport.TraceEvent{
-		{Index: 17, WallMs: 1_000, Queue: "orders", Kind: api.TracePublished, Session: api.SessionID{0x12}, Node: "n2"},
-		{Index: 18, WallMs: 2_000, Queue: "orders", Kind: api.TraceDelivered, Token: 4, Session: api.SessionID{0xab, 0xcd}, Consumer: 2, Node: "n1"},
-		{Index: 19, WallMs: 3_000, Queue: "orders", Kind: api.TraceRejected, Token: 4, Detail: "bad data"},
+		{Message: id, Index: 17, WallMs: 1_000, Queue: "orders", Kind: api.TracePublished, Session: api.SessionID{0x12}, Node: "n2"},
+		{Message: id, Index: 18, WallMs: 2_000, Queue: "orders", Kind: api.TraceDelivered, Token: 4, Session: api.SessionID{0xab, 0xcd}, Consumer: 2, Node: "n1"},
+		{Message: id, Index: 19, WallMs: 3_000, Queue: "orders", Kind: api.TraceRejected, Token: 4, Detail: "bad data"},
 	}}
 	out := n.run(ExitOK, "", "trace", "0-17-3@9").out
 	require.Regexp(t, `delivered +orders +18 +4 +abcd0000 +2 +n1`, out)

@@ -57,7 +57,7 @@ func (a *app) messageMove() *cobra.Command {
 		Use:   "move QUEUE ID...",
 		Short: "Move messages to another queue",
 		Long: "Move messages that no consumer holds to another queue. They keep their IDs. A message\n" +
-			"stays where it is if the other queue is full. A delayed message is ready at once.\n\n" + idsHelp,
+			"stays where it is if the other queue is full. A delayed message keeps its time.\n\n" + idsHelp,
 		Example: "  ferry message move orders.dlq 0-17-3\n" +
 			"  ferry message move orders 0-17-3 0-18-0 --to orders-later",
 	}

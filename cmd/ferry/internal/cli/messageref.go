@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 )
 
 // parseRef reads ID or ID@PLACE, like 0-17-3@42. PLACE is the sequence of the message. With it, a
@@ -50,7 +50,7 @@ func (a *app) refsOf(args []string) ([]client.MessageRef, error) {
 		return parseRefs(args)
 	}
 	var texts []string
-	words := bufio.NewScanner(bom.Decode(bufio.NewReader(a.In)))
+	words := bufio.NewScanner(textfile.NewReader(a.In))
 	words.Split(bufio.ScanWords) // so lines can end in any way
 	for words.Scan() {
 		if len(texts) == client.MaxRefs {

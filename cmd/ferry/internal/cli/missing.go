@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -54,6 +55,9 @@ func (a *app) explainMissing(c *cobra.Command) {
 // the cluster, because "not found" can also mean a message or a binding.
 func (a *app) createAdvice(ctx context.Context, conn *client.Conn, c *cobra.Command, named []typedName) string {
 	for _, n := range named {
+		if n.word == "SOURCE" { // it can be of any kind, and the error says which is missing
+			continue
+		}
 		kind, native := n.kind(c), n.text
 		name, isDLQ := n.text, false
 		if kind == "queue" {
@@ -65,6 +69,10 @@ func (a *app) createAdvice(ctx context.Context, conn *client.Conn, c *cobra.Comm
 		if !isFree(ctx, conn, kind, native) || (isDLQ && a.vhost != "" && !isFree(ctx, conn, kind, a.vhost.Map(name))) {
 			continue
 		}
+		if kind != "exchange" && isSNSTopic(ctx, conn, native) {
+			return fmt.Sprintf("; %q is a topic of SNS, which is stored as an exchange: publish through SNS, and see it with `%s`",
+				n.text, remedy.Ferry("exchange show", native))
+		}
 		way, command := "create it", remedy.Ferry(kind+" create", n.text)
 		if isDLQ || slices.Contains([]string{"delete", "purge", "unbind"}, c.Name()) {
 			way, command = "check the name", remedy.Ferry(kind+" list")
@@ -75,6 +83,11 @@ func (a *app) createAdvice(ctx context.Context, conn *client.Conn, c *cobra.Comm
 		return fmt.Sprintf("; there is no %s %q: %s with `%s`", kind, n.text, way, command)
 	}
 	return ""
+}
+
+func isSNSTopic(ctx context.Context, conn *client.Conn, name string) bool {
+	e, err := conn.Exchange(ctx, name)
+	return err == nil && e.Labels[snstopic.Label] != ""
 }
 
 // isFree reports whether the cluster says that a name is unused. Queues and topics share their names.

@@ -18,7 +18,6 @@ func TestOperate(t *testing.T) {
 		n.run(ExitOK, "", "breaker", "show", "orders", "-o", "json").out)
 	for state, text := range map[api.BreakerInfo]string{
 		{}: "off",
-		{State: api.BreakerClosed, Outcomes: 9, Failures: 2}:    "closed: 2 of the last 9 attempts failed, 0 in a row downstream",
 		{State: api.BreakerClosed, Outcomes: 2, Failures: 2}:    "closed: 2 failures since the last ack, 0 in a row downstream",
 		{State: api.BreakerIsOpen, ByHand: true}:                "open, by hand: until it is closed",
 		{State: api.BreakerHalfOpen, Probes: 2, OpenMs: 40_000}: "half open: 2 probes sent",

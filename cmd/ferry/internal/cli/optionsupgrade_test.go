@@ -14,10 +14,9 @@ import (
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
-// A client before 0.4.0 replaces all settings when it updates a queue, and knows none or only some of the options.
-func TestOldClientsEraseNothingThatIsNew(t *testing.T) { withOldClients(t, eraseNothingThatIsNew) }
-
-func eraseNothingThatIsNew(t *testing.T, program string) {
+// The program of the last release keeps the options and schedules of a queue that it creates again or updates.
+func TestOldClientsEraseNothingThatIsNew(t *testing.T) {
+	program := releasedProgram(t)
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
 	r.awaitOutput("cluster status", newestVersion)
 	old := func(line string) string {

@@ -67,6 +67,15 @@ func escapeTo(terminal *io.Writer) (flush func()) {
 	return func() { _ = w.Flush() } // the terminal is gone
 }
 
+// passCommandOutput lets the command of --exec show colors and a progress line, if its output goes to a terminal.
+// Text from a message that this program itself writes there must pass plainText.
+func passCommandOutput(to io.Writer) {
+	if w, ok := to.(*visible.Writer); ok {
+		w.AllowColors()
+		w.AllowReturns()
+	}
+}
+
 // color returns a function that colors text on a terminal. A command that prints messages must not call it.
 func (a *app) color(code string) func(string) string {
 	if w, ok := a.Out.(*visible.Writer); ok && a.Color {

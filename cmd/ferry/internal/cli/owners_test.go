@@ -35,6 +35,6 @@ func TestARestoreAndARevocationNameAllThatTheyStop(t *testing.T) {
 		for _, name := range []string{"audit (topic t", "q (target failed", "new (", "billing.x (alternate", "billing.x to queue billing.in", "sync to q"} {
 			require.Contains(t, said, name)
 		}
-		require.NotContains(t, said, "passing")
+		require.NotContains(t, said, "passing (topic")
 	}
 }

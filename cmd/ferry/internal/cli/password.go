@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -16,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/guard"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -115,8 +117,8 @@ func (a *app) readPassword(ctx context.Context) (access.Secret, error) {
 	case <-ctx.Done():
 		return access.Secret{}, ctx.Err()
 	case err := <-done:
-		line := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
-		if strings.ContainsAny(line, "\r\n\x00") {
+		line := strings.TrimRight(string(textfile.Decode(text)), "\r\n")
+		if strings.ContainsAny(line, "\n\x00") || !utf8.ValidString(line) {
 			err = errors.New("standard input must have the password as one line of UTF-8")
 		}
 		return access.NewSecret(line), err

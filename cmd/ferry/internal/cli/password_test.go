@@ -30,6 +30,7 @@ func TestUserPasswordIsSetKeptAndRemoved(t *testing.T) {
 		{"user add other --no-token", "", "added"},
 		{"user password ops", "\n", "1 to 1024 bytes"},
 		{"user password ops", "hunter\n2\n", "one line"},
+		{"user password ops", "gr\xfc\xdfe", "UTF-8"},
 		{"user password nobody --remove", "", "user nobody"},
 		{"user password ops --login admin", "hunter1", "login admin set"},
 		{"user password ops", "\ufeffhunter2 \r\n", "login admin set"},

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -68,9 +69,17 @@ func TestARestoreWarnsIfAPolicyTakesItsMessages(t *testing.T) {
 	x, file := withAMQPQueues(t, "q"), filepath.Join(t.TempDir(), "backup")
 	restore := "backup restore " + file + " --queues q"
 	x.ok("publish q a", "publish q b", "publish q c", "backup create "+file, "queue purge q", `policy set p q {"max-length":1}`)
-	require.Contains(t, x.run(ExitOK, restore).err, "has dropped or dead-lettered 2 messages")
+	x.runUntilRefused(restore+" --timeout 1s", "is at its limit")
 	x.ok(`policy set p q {"max-length":9}`)
 	require.NotContains(t, x.run(ExitOK, restore).err, "Warning")
+
+	said := ""
+	r := x.planRestore(file, "q", func(format string, args ...any) { said += fmt.Sprintf(format, args...) })
+	require.NoError(t, r.Create(t.Context(), x.node.Conn))
+	require.NoError(t, r.Publish(t.Context()))
+	x.ok(`policy set p q {"max-length":6}`, "publish q d", "publish q e")
+	require.NoError(t, r.Finish(t.Context()))
+	require.Contains(t, said, "has dropped or dead-lettered 2 messages")
 	x.ok(`policy set p q {"message-ttl":3600000}`)
 	require.Contains(t, x.run(ExitOK, restore).err, "`ferry queue update q --min-age 14d`")
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/image"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
@@ -103,7 +104,7 @@ func (o *oneNode) start(t *testing.T) *program {
 func awaitReady(t *testing.T, addr string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		_, err := askReady(t.Context(), "http://"+addr+"/readyz")
+		_, err := image.AskReady(t.Context(), "http://"+addr+"/readyz")
 		return err == nil
 	}, time.Minute, 50*time.Millisecond, "the node is not ready")
 }
@@ -193,33 +194,6 @@ func TestBacklogIsLargerThanMemory(t *testing.T) {
 	_, err = out.Read(line)
 	require.ErrorIs(t, err, io.EOF, "output after the last message")
 	check()
-	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
-	require.Equal(t, ExitOK, p.exit(t), p.err.String())
-}
-
-// With machine version 1, all bodies are in memory. Publishes are refused before it is full.
-func TestBacklogFitsIntoMemory(t *testing.T) {
-	t.Parallel()
-	o, p, check := smallNode(t, "--machine-version", "1")
-	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(10*time.Second))
-	require.NoError(t, err)
-	body, published := make([]byte, 1000<<10), 0
-	refused := func() bool {
-		_, err := conn.Publish(t.Context(), "q", client.Message{Body: body})
-		check()
-		if err == nil {
-			published++
-			return false
-		}
-		return strings.Contains(err.Error(), "memory limit")
-	}
-	for tries := 0; !refused(); tries++ { // on a busy machine, some publishes end without an answer
-		require.Less(t, tries, 100, "%d messages were published", published)
-	}
-	require.InDelta(t, 32<<20/len(body), published, 2, "bodies take half of the limit")
-	require.NoError(t, conn.Close())
-	require.Equal(t, ExitOK, o.ferry(t, "", "queue", "purge", "q").code)
-	require.Equal(t, ExitOK, o.ferry(t, "", "publish", "q", "there is room again").code)
 	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())
 }

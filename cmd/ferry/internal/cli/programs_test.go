@@ -5,12 +5,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/image"
 )
 
 func TestHealthChecksOfRabbitMQFollowTheNode(t *testing.T) {
@@ -29,6 +30,7 @@ func TestHealthChecksOfRabbitMQFollowTheNode(t *testing.T) {
 	for _, line := range []string{
 		"rabbitmq-diagnostics -q ping", "/usr/sbin/rabbitmqctl status", "rabbitmqctl -n rabbit@127.0.0.1 node_health_check -t 60",
 		"rabbitmq-diagnostics check_port_listener " + port, "rabbitmq-diagnostics check_protocol_listener amqp --silent",
+		"rabbitmq-diagnostics check_protocol_listener amqp10",
 		"nc -z 127.0.0.1 " + port, "nc -vzw60 127.0.0.1 " + port,
 	} {
 		failures.Store(1)
@@ -79,22 +81,6 @@ func TestCurlFailsWhileTheNodeIsNotReady(t *testing.T) {
 	require.Equal(t, ExitFailed, run("-f NODE/missing").code)
 }
 
-func TestDevTCPOfBashSucceedsOnlyIfNetcatDoes(t *testing.T) {
-	for _, script := range []string{
-		"</dev/tcp/host/PORT", "echo > /dev/tcp/host/PORT || exit 1", "exec 3<>/dev/tcp/host/PORT && exec 3>&-",
-		`p=PORT; cat </dev/null >"/dev/tcp/host/${p}"`, "(:> /dev/tcp/host/PORT) &>/dev/null",
-	} {
-		for port, open := range map[string]bool{"1": true, "2": false} {
-			args, err := bashToSh([]string{"-c", `nc() { [ "$*" = "-z host 1" ]; }; ` + strings.Replace(script, "PORT", port, 1)})
-			require.NoError(t, err)
-			require.NotContains(t, args[1], "/dev/tcp")
-			require.Equal(t, open, exec.Command("sh", args...).Run() == nil, args)
-		}
-	}
-	_, err := bashToSh([]string{"-ec", "exec 3<>/dev/tcp/host/1; echo GET >&3"})
-	require.ErrorContains(t, err, ">&3")
-}
-
 func TestOtherCommandsOfRabbitMQAreRefusedWithOurs(t *testing.T) {
 	for line, want := range map[string]string{
 		"rabbitmqctl add_user shop --s3cret":       "`ferry user add`",
@@ -118,10 +104,10 @@ func TestOtherCommandsOfRabbitMQAreRefusedWithOurs(t *testing.T) {
 		require.NotContains(t, got.err, "s3cret")
 	}
 	root := commandTree()
-	for _, c := range ferryCommands {
-		found, _, err := root.Find(strings.Fields(c.command))
+	for _, c := range image.FerryCommands {
+		found, _, err := root.Find(strings.Fields(c.Command))
 		require.NoError(t, err)
-		require.Equal(t, "ferry "+c.command, found.CommandPath())
+		require.Equal(t, "ferry "+c.Command, found.CommandPath())
 	}
 	require.Contains(t, ferry(t, nil, "", "rabbitmqctl").err, "unknown command")
 }

@@ -7,10 +7,12 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -171,6 +173,7 @@ func (a *app) queueList() *cobra.Command {
 		prefix, wanted := a.listed(args)
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			queues := []view.Queue{}
+			var infos []client.QueueInfo
 			var missing []string
 			for info, err := range conn.Queues(ctx, prefix, append(a.readOptions(*stale), client.MissingShards(&missing))...) {
 				if err != nil {
@@ -178,27 +181,45 @@ func (a *app) queueList() *cobra.Command {
 				}
 				q := view.QueueOf(info)
 				q.Unapplied = a.unapplied
-				if q.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
-					return err
-				}
 				if wanted(q.Name, q.AMQPName) {
-					queues = append(queues, q)
+					queues, infos = append(queues, q), append(infos, info)
 				}
 			}
-			return errors.Join(a.printQueues(queues), incomplete(missing))
+			return errors.Join(a.printQueues(queues, infos, a.statusForStates(ctx, conn, *stale)), incomplete(missing))
 		})
 	}
 	return a.remote(c)
 }
 
-func (a *app) printQueues(queues []view.Queue) error {
+// statusWait bounds the wait for the status of a cluster, which a silent shard delays.
+const statusWait = time.Second
+
+// statusForStates returns the status that names the held and paced queues. It is empty for JSON, which has no states,
+// and if the cluster does not answer soon. The counts of a queue then decide alone. Call it last, so that it takes
+// no time from the other requests.
+func (a *app) statusForStates(ctx context.Context, conn *client.Conn, stale bool) *client.ClusterInfo {
+	if a.json() {
+		return &client.ClusterInfo{}
+	}
+	var opts []client.ReadOption // not readOptions, which counts the unapplied entries of the queue's shard
+	if stale {
+		opts = append(opts, client.Stale())
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusWait)
+	defer cancel()
+	info, _ := conn.Cluster(ctx, opts...)
+	return &info
+}
+
+func (a *app) printQueues(queues []view.Queue, infos []client.QueueInfo, cluster *client.ClusterInfo) error {
 	if a.json() {
 		return printJSON(a.Out, queues)
 	}
 	rows := make([][]string, 0, len(queues))
-	for _, q := range queues {
-		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Waiting()), bytesText(q.Bytes),
-			consumersText(q), count(q.Published), count(q.Acked), q.State(), q.Shard, q.Durability})
+	for i, q := range queues {
+		judged := health.QueueOf(&infos[i], cluster)
+		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(judged.Waiting()), bytesText(q.Bytes),
+			consumersText(q), count(q.Published), count(q.Acked), view.StateText(judged), q.Shard, q.Durability})
 	}
 	head := []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}
 	if slices.ContainsFunc(queues, func(q view.Queue) bool { return q.AMQPName != "" }) {
@@ -242,11 +263,11 @@ func (a *app) queueShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if info.History != nil && !a.json() {
+				return a.printHistory(*info.History)
+			}
 			v := view.QueueOf(info)
 			v.Unapplied = a.unapplied
-			if v.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
-				return err
-			}
 			if err := v.AddDeclaration(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
 				return err
 			}
@@ -261,7 +282,7 @@ func (a *app) queueShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return printQueue(a.Out, v, &info)
+			return printQueue(a.Out, v, health.QueueOf(&info, a.statusForStates(ctx, conn, *stale)))
 		})
 	}
 	return a.remote(c)
@@ -310,9 +331,9 @@ func (a *app) queuePurge() *cobra.Command {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			purge := conn.PurgeQueue
 			if *ids {
-				purge = conn.PurgeQueueAndDedupIDs
+				purge = conn.Internal().PurgeQueueAndDedupIDs
 			} else if *taken {
-				purge = conn.PurgeQueueAndTaken
+				purge = conn.Internal().PurgeQueueAndTaken
 			}
 			n, err := purge(ctx, args[0])
 			if err != nil {

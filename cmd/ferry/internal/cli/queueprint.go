@@ -10,14 +10,17 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
+	"github.com/ferrymq/ferrymq/internal/admin/keep"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 // printQueue prints the contents, counters and settings of a queue.
-func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
+func printQueue(w io.Writer, q view.Queue, judged health.Queue) error {
 	pairs := append([]string{"Name", q.Name}, shardFields(q.Shard, q.Durability)...)
 	if q.AMQPName != "" {
 		pairs = append(pairs, "AMQP name", plainText(q.AMQPName))
@@ -38,7 +41,7 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}
 	pairs = append(pairs,
-		"State", q.State(),
+		"State", view.StateText(judged),
 		"Ready", count(q.Ready),
 		"Leased", count(q.Leased),
 		"Scheduled", count(q.Scheduled),
@@ -67,14 +70,14 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 		pairs = append(pairs, "Dropped: "+reason, count(q.Drops[reason]))
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
-	more := map[settings.Line]string{settings.LineTenants: weightsText(q)}
+	more := map[settingtable.Line]string{settingtable.LineTenants: weightsText(q)}
 	if q.AtLeastOnce {
-		more[settings.LineTarget] = "; those without a route wait"
+		more[settingtable.LineTarget] = "; those without a route wait"
 	}
-	if slices.Contains(q.FromPolicy, "failure-limit") && info.Settings.FailureLimit > 0 && q.DeadLetterExchange == nil && q.DeadLetterTarget == "" {
-		more[settings.LineFailures] = ", then kept in the dead-letter queue" // also if it drops other dead letters
+	if slices.Contains(q.FromPolicy, "failure-limit") && judged.Settings.FailureLimit > 0 && judged.KeepsLetters() {
+		more[settingtable.LineFailures] = ", then kept in the dead-letter queue" // also if it drops other dead letters
 	}
-	special, usual := settings.Describe(info, more)
+	special, usual := settings.Describe(judged.QueueInfo, more)
 	pairs = append(pairs, special...)
 	if q.ConsumerTimeoutMs > 0 {
 		pairs = append(pairs, "Consumer timeout", duration.Format(time.Duration(q.ConsumerTimeoutMs)*time.Millisecond))
@@ -85,7 +88,16 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 	if len(q.WithoutEffect) > 0 {
 		pairs = append(pairs, "Arguments without effect", strings.Trim(fmt.Sprintf("%q", q.WithoutEffect), "[]"))
 	}
-	if q.OwnerDetached {
+	if r := judged.Replay; r != nil {
+		pairs = append(pairs, "Last replay", keep.Progress(*r))
+		if r.Failure != "" {
+			pairs = append(pairs, "Its failure", plainText(r.Failure))
+		}
+	}
+	if judged.Dormant {
+		pairs = append(pairs, "Dormant", "it only keeps its delayed messages, until it is created again")
+	}
+	if judged.OwnerDetached {
 		pairs = append(pairs, "Owning session", "not connected: the queue is deleted when the session expires")
 	}
 	return fields(w, append(pairs, usual...)...)

@@ -61,10 +61,7 @@ func TestAProgramThatKnowsNoQuotaCannotEraseIt(t *testing.T) {
 	s := newSurfaces(t)
 	s.want(ExitOK, "queue create q --dispatch-rate 12/m")
 	read := s.queue("q").Settings
-	for _, all := range []client.QueueSettings{read, {}} {
-		//lint:ignore SA1019 older programs call it
-		require.NoError(t, s.node.Conn.UpdateQueue(t.Context(), "q", all))
-	}
+	require.NoError(t, s.node.Conn.ChangeQueue(t.Context(), "q", client.QueueChange{Named: api.AllSettings, Settings: read}))
 	for rate, want := range map[int]int{0: http.StatusBadRequest, 1: http.StatusOK, 2: http.StatusBadRequest} {
 		read.DispatchRate = rate
 		err := s.node.Conn.ChangeQueue(t.Context(), "q", client.QueueChange{Settings: read, Named: api.SettingDispatchRate})
@@ -115,20 +112,4 @@ func TestAWrongRateInHTTPSuggestsAQuota(t *testing.T) {
 		assert.Equal(t, http.StatusBadRequest, status)
 		assert.Contains(t, text, "12/m")
 	}
-}
-
-func TestAQuotaNeedsVersion8(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long")
-	}
-	t.Parallel()
-	s := newSurfaces(t, "--machine-version", "7")
-	s.want(ExitOK, "queue create q")
-	s.want(ExitOK, "queue update q --dispatch-rate 5/s")
-	for _, args := range [][]string{
-		{"queue", "create", "new", "--dispatch-rate=12/m"}, {"queue", "update", "q", "--dispatch-rate=12/m"}, {"policy", "set", "p", ".", `{"dispatch-rate":"12/m"}`},
-	} {
-		assert.Contains(t, ferryContext(t.Context(), s.env, "", args...).err, "machine version 8")
-	}
-	assert.Equal(t, "5", s.rateOf("q"))
 }

@@ -43,7 +43,7 @@ func (a *app) clusterRecover() *cobra.Command {
 			"Exit codes: 3 no data, 10 a running node uses the directory, 11 the data is damaged.",
 	}
 	f := c.Flags()
-	data := f.String("data", a.nodeData(), "the node's data directory (FERRY_DATA)")
+	data := f.String("data", a.image().NodeData(), "the node's data directory (FERRY_DATA)")
 	lost := f.StringSlice("lost", nil, "the nodes whose data is given up, such as n2,n3; needed with shards")
 	also := f.StringArray("also", nil, "without shards: the data `directory` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
@@ -162,6 +162,9 @@ func (a *app) describeSurvivor(s *server.Survivor) {
 		"in term %d, from %s.\n\n",
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
 		s.LastTime.UTC().Format(time.RFC3339))
+	if s.Kept > 0 {
+		fmt.Fprintf(a.Err, "Its histories have %s.\n\n", api.Count(s.Kept, "message"))
+	}
 	fmt.Fprint(a.Err, describeUsers(s.Rules))
 	for _, err := range s.Unreadable {
 		fmt.Fprintf(a.Err, "One directory gives only message bodies, and its later entries are lost (%s).\n\n", plainText(oneLine(err)))
@@ -170,6 +173,9 @@ func (a *app) describeSurvivor(s *server.Survivor) {
 		fmt.Fprintf(a.Err, "The other directories replace %s.\n\n", api.Count(s.Borrowed, "damaged message"))
 	}
 	describeLost(a.Err, s)
+	if s.SessionLosses != "" {
+		fmt.Fprintln(a.Err, s.SessionLosses)
+	}
 	if s.Rebuild != "" {
 		fmt.Fprintf(a.Err, "This data may be wrong. The next start would have replaced it: %s\n\n", plainText(s.Rebuild))
 	}

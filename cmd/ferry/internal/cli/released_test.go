@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
@@ -68,19 +69,25 @@ func (r *recording) hasUsers() bool { return r.commit != "a5fe9ad" }
 func (r *recording) hasShards() bool { return r.hasUsers() && r.commit != "80cf660b" }
 
 // hasPolicies reports whether the recording has policies, and the other features of machine version 4.
-func (r *recording) hasPolicies() bool { return hasLargeMessages(r.commit) }
+func (r *recording) hasPolicies() bool { return r.hasShards() && r.commit != "3b8d04a4" }
 
 // hasProtection reports whether the recording has open breakers, and the features of machine version 5.
 func (r *recording) hasProtection() bool { return r.hasPolicies() && r.commit != "0ea65b3a" }
 
+// hasVersion6 reports whether the recording has consumer timeouts, and the other features of machine version 6.
+func (r *recording) hasVersion6() bool { return r.hasProtection() && r.commit != "0064380b" }
+
 // hasVersion7 reports whether the recording has an unfinished change of policies, and the other features of machine version 7.
-func (r *recording) hasVersion7() bool { return hasVersion6(r.commit) && r.commit != "d99f8c0c" }
+func (r *recording) hasVersion7() bool { return r.hasVersion6() && r.commit != "d99f8c0c" }
 
 // hasVersion8 reports whether the recording has dispatch quotas, and the other features of machine version 8.
 func (r *recording) hasVersion8() bool { return r.hasVersion7() && r.commit != "88edaa1e" }
 
 // hasVersion9 reports whether the recording has packed dead letters, and the other features of machine version 9.
 func (r *recording) hasVersion9() bool { return r.hasVersion8() && r.commit != "3226c39e" }
+
+// hasVersion10 reports whether the recording has topics of SNS, and the other features of machine version 10.
+func (r *recording) hasVersion10() bool { return r.hasVersion9() && r.commit != "f0fe39af" }
 
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
@@ -161,7 +168,7 @@ func (r *recording) requireContents() {
 		r.requireHashing()
 		r.requireProtection()
 	}
-	if hasVersion6(r.commit) {
+	if r.hasVersion6() {
 		r.requireKeptLettersAndRoutes()
 		r.requireTimeoutsAndDeduplication()
 	}
@@ -182,6 +189,10 @@ func (r *recording) requireContents() {
 	}
 	if r.hasVersion9() {
 		r.requirePackedLettersAndCloses()
+	}
+	if r.hasVersion10() {
+		r.requireSNS()
+		r.requireRepeatedReceive()
 	}
 }
 
@@ -434,6 +445,43 @@ func (r *recording) requirePackedLettersAndCloses() {
 	r.requireMessages("vhost.store.left", "left\n")
 }
 
+// requireSNS publishes to the recorded topics again. Each subscription has its old and its new messages.
+func (r *recording) requireSNS() {
+	const arn = "arn:aws:sns:us-east-1:123456789012:"
+	sns := func(action, fields string) string {
+		return r.post("/", http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, "Version=2010-03-31&Action="+action+"&"+fields)
+	}
+	tags := sns("ListTagsForResource", "ResourceArn="+arn+"news")
+	require.Contains(r.t, tags, "team")
+	require.NotContains(r.t, tags, "draft")
+	require.Contains(r.t, sns("GetTopicAttributes", "TopicArn="+arn+"news"), "Newsletter")
+
+	const kind = "&MessageAttributes.entry.1."
+	for _, news := range [][2]string{{"paid", "8"}, {"sent", "800"}} {
+		sns("Publish", "TopicArn="+arn+`news&Message={"total":`+news[1]+"}"+kind+"Name=kind"+kind+"Value.DataType=String"+kind+"Value.StringValue="+news[0])
+	}
+	r.requireMessages("news-paid", `{"total":7}`+"\n"+`{"total":8}`+"\n")
+	r.requireMessages("news-large", `{"total":700}`+"\n"+`{"total":800}`+"\n")
+	require.Equal(r.t, 4, strings.Count(r.ok("consume", "news-all", "--count", "4", "--idle", patience), `"Notification"`))
+
+	for _, step := range []string{"3", "3", "4"} {
+		sns("Publish", "TopicArn="+arn+"steps.fifo&MessageGroupId=g&Message=step+"+step)
+	}
+	r.requireMessages("steps-all.fifo", "step 1\nstep 2\nstep 3\nstep 4\n")
+}
+
+// requireRepeatedReceive repeats a receive of the released build by its attempt ID, which belongs to its user.
+func (r *recording) requireRepeatedReceive() {
+	conn, err := client.Dial(r.t.Context(), r.node.url, client.WithCredentials(filepath.Join(r.directory, "ops.cred")))
+	require.NoError(r.t, err)
+	defer conn.Close()
+	taken, err := conn.Take(r.t.Context(), "repeated.fifo", client.TakeOptions{AttemptID: "attempt-1"})
+	require.NoError(r.t, err)
+	require.Len(r.t, taken, 1)
+	require.Equal(r.t, "job 1", string(taken[0].Body))
+	r.requireMessages("repeated.fifo", "job 2\n")
+}
+
 // requireLateDelete uses the receipt handle of a message whose visibility timeout the released build has set to 0.
 func (r *recording) requireLateDelete() {
 	if r.restored { // the handle is of another cluster
@@ -529,27 +577,38 @@ func (r *recording) post(path string, header http.Header, body string) string {
 	return string(text)
 }
 
+// releasesWithData are the releases whose data directories are recorded, each with both logStores.
+var (
+	releasesWithData = []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af", "c39d8892"}
+	logStores        = [2]string{"wal", "boltdb"}
+)
+
 // A data directory of a released build opens completely: every queue and topic has its settings
 // and counts, its messages can be consumed, and its users have their rights. This holds after the
-// machine version was raised, and for a cluster that is recovered from the directory.
+// machine version was raised, and for a cluster that is recovered from the directory. Older releases
+// are recovered with one store here, and with the other in make test-long.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
-		for _, store := range []string{"wal", "boltdb"} {
+	for i, commit := range releasesWithData {
+		for k, store := range logStores {
 			t.Run(commit+" "+store, func(t *testing.T) {
 				t.Parallel()
 				openReleased(unpack(t, commit, store))
 			})
-			t.Run(commit+" "+store+" recovered", func(t *testing.T) {
-				t.Parallel()
-				r := unpack(t, commit, store)
-				got := ferry(t, nil, "", "cluster", "recover", "--force", "--data", filepath.Join(r.directory, store))
-				require.Equal(t, ExitOK, got.code, got.err)
-				r.recovered = true
-				openReleased(r)
-			})
+			if k == i%2 || i == len(releasesWithData)-1 {
+				t.Run(commit+" "+store+" recovered", func(t *testing.T) { recoverReleased(t, commit, store) })
+			}
 		}
 	}
+}
+
+func recoverReleased(t *testing.T, commit, store string) {
+	t.Parallel()
+	r := unpack(t, commit, store)
+	got := ferry(t, nil, "", "cluster", "recover", "--force", "--data", filepath.Join(r.directory, store))
+	require.Equal(t, ExitOK, got.code, got.err)
+	r.recovered = true
+	openReleased(r)
 }
 
 // awaitRecovery waits until the new generation of the shard main is open. With no lost node, the old
@@ -604,7 +663,7 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
+	for _, commit := range []string{"80cf660b", "3b8d04a4", "0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af", "c39d8892"} {
 		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
 	}
 }
@@ -616,6 +675,7 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 		"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")}
 	ofVersion4 := append([]string{"f=vhost.store.>,large,imports,parked"}, ofVersion3...)
 	ofVersion5 := append([]string{"g=vhost.safe.>,app-in", "h=parts,parts-by-header,part-1,part-2"}, ofVersion4...)
+	ofVersion9 := append([]string{"i=broken,metered,visible", "j=packed"}, ofVersion5...)
 	for commit, shards := range map[string][]string{
 		"80cf660b": {"a=backlog,full", "b=orders,bills,audit,stopped"},
 		"3b8d04a4": ofVersion3,
@@ -624,7 +684,8 @@ func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
 		"d99f8c0c": ofVersion5,
 		"88edaa1e": ofVersion5,
 		"3226c39e": append([]string{"i=broken,metered,visible"}, ofVersion5...),
-		"f0fe39af": append([]string{"i=broken,metered,visible", "j=packed"}, ofVersion5...),
+		"f0fe39af": ofVersion9,
+		"c39d8892": append([]string{"k=news,news-all,news-large,news-paid,steps.fifo,steps-all.fifo,repeated.fifo"}, ofVersion9...),
 	} {
 		t.Run(commit, func(t *testing.T) {
 			r := unpack(t, commit, "wal")
@@ -698,7 +759,7 @@ func lasting(t *testing.T, list []byte, known map[string]map[string]any) map[str
 			passing = append(passing, "ttl_ms")
 		case "vhost.store.again": // the copy replaces the job whose worker is gone
 			passing = append(passing, "held", "scheduled", "bytes")
-		case "billing.in": // a restore ends the take of its oldest message
+		case "billing.in", "repeated.fifo": // a restore ends the take of its oldest message
 			passing = append(passing, "oldest_ready")
 		case "leap", "ticks": // a running schedule and its topic
 			passing = append(passing, "next", "sent", "missed", "published")

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,39 +19,25 @@ import (
 
 	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A program that was built with the Go client of a released build gets the answers that it
-// knows. testdata/released has a session of each release's client with a node of that release,
-// and the program that recorded them. Here the same frames go to a node of this build. Each
+// A program that was built with the Go client of the last release gets the answers that it
+// knows. testdata/released has a session of that client with a node of that release, and
+// testdata/session the program that recorded it. Here the same frames go to a node of this build. Each
 // answer must be equal; only values at the end of an array may be added.
 func TestReleasedClientSession(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		release string
-		version machine.Version
-		before  uint64 // entries before the session; 0: as in every new node
-	}{
-		{"a5fe9ad", 1, 0},
-		{"80cf660b", 2, 17}, {"80cf660b", machine.VersionCurrent, 17},
-		{"3b8d04a4", 3, 18}, {"3b8d04a4", machine.VersionCurrent, 18},
-		{"0ea65b3a", 4, 21}, {"0ea65b3a", machine.VersionCurrent, 21},
-		{"0064380b", 5, 17}, {"0064380b", machine.VersionCurrent, 17},
-		{"d99f8c0c", 6, 17}, {"d99f8c0c", machine.VersionCurrent, 17},
-		{"88edaa1e", 7, 17}, {"88edaa1e", machine.VersionCurrent, 17},
-		{"3226c39e", 8, 18}, {"3226c39e", machine.VersionCurrent, 18},
-		{"f0fe39af", 9, 18}, {"f0fe39af", machine.VersionCurrent, 18},
-	} {
-		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
+	const entriesBefore = 20 // in the log of the recorded node
+	for _, version := range []machine.Version{machine.VersionServed, machine.VersionCurrent} {
+		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
 			o := newOneNode(t)
-			o.args = append(o.args, "--machine-version", fmt.Sprint(c.version))
-			if hasLargeMessages(c.release) { // its client learns the limit, whose default depends on the machine
-				o.args = append(o.args, "--message-max", "2MiB")
-			}
+			// The client learns the largest size of a message, whose default depends on the machine.
+			o.args = append(o.args, "--machine-version", fmt.Sprint(version), "--message-max", "2MiB")
 			o.start(t)
-			require.Eventually(t, func() bool { return o.machineVersion(t) == c.version }, time.Minute, 20*time.Millisecond)
-			replaySession(t, o, released(c.release, "session.txt"), c.before, c.version)
+			require.Eventually(t, func() bool { return o.machineVersion(t) == version }, time.Minute, 20*time.Millisecond)
+			replaySession(t, o, released(lastRelease, "session.txt"), entriesBefore)
 		})
 	}
 }
@@ -83,7 +68,7 @@ func fillLog(t *testing.T, conn net.Conn, length uint64) {
 	}
 }
 
-func replaySession(t *testing.T, o *oneNode, path string, before uint64, v machine.Version) {
+func replaySession(t *testing.T, o *oneNode, path string, before uint64) {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(o.url, "ferry://"))
 	require.NoError(t, err)
 	defer conn.Close()
@@ -92,7 +77,14 @@ func replaySession(t *testing.T, o *oneNode, path string, before uint64, v machi
 	f, err := os.Open(path)
 	require.NoError(t, err)
 	defer f.Close()
-	answers := map[string]any{} // of this node, that the recording has not had yet
+	answers := map[string]any{}    // of this node, that the recording has not had yet
+	asksUsers := map[uint32]bool{} // by stream
+	answersOf := func(f transport.Frame) map[string]any {
+		if f.Op == transport.OpQueryReply && asksUsers[f.Stream] {
+			f.Payload = usersAsRead(t, f.Payload)
+		}
+		return answersIn(t, f)
+	}
 	sent, compared := 0, 0
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, 1<<20)
@@ -104,19 +96,23 @@ func replaySession(t *testing.T, o *oneNode, path string, before uint64, v machi
 			_, err := conn.Write(b)
 			require.NoError(t, err)
 			sent++
+			var q transport.Query
+			if f, _, err := transport.DecodeFrame(b, transport.PeerFrameMax); err == nil { // the preface is no frame
+				asksUsers[f.Stream] = f.Op == transport.OpQuery && q.Decode(f.Payload) == nil && q.Kind == transport.QueryAccess
+			}
 			continue
 		}
 		recorded, _, err := transport.DecodeFrame(b, transport.PeerFrameMax)
 		require.NoError(t, err)
-		for key, was := range answersIn(t, recorded) {
+		for key, was := range answersOf(recorded) {
 			for answers[key] == nil {
 				frame, err := transport.ReadFrame(conn, nil, transport.PeerFrameMax)
 				require.NoError(t, err, "after %d frames: no answer %s: %v", sent, key, was)
-				for key, now := range answersIn(t, frame) {
+				for key, now := range answersOf(frame) {
 					answers[key] = now
 				}
 			}
-			if !extendsAnswer(answers[key], was, v) {
+			if !extendsAnswer(answers[key], was) {
 				t.Errorf("after %d frames: %s\nnow %v\nwas %v", sent, key, answers[key], was)
 			}
 			delete(answers, key)
@@ -129,6 +125,26 @@ func replaySession(t *testing.T, o *oneNode, path string, before uint64, v machi
 	require.NoError(t, lines.Err())
 	require.Empty(t, answers)
 	require.Greater(t, compared, 45)
+}
+
+// usersAsRead returns a reply to the query "access" as the released client reads it. A node of that release sends
+// several forms of the document, of which the client takes the most complete. It also leaves out empty extras.
+func usersAsRead(t *testing.T, payload []byte) []byte {
+	var reply transport.QueryReply
+	var d transport.AccessDocument
+	require.NoError(t, reply.Decode(payload))
+	require.NoError(t, d.Decode(reply.Body))
+	for _, form := range [][]byte{d.FullDocument, d.PartsDocument} {
+		if len(form) > 0 {
+			d.Document = form
+		}
+	}
+	d.FullDocument, d.PartsDocument, d.FullRevision = nil, nil, max(d.Revision, d.FullRevision)
+	if len(d.Extras) == 0 {
+		d.Extras = new(access.Extras).Encode()
+	}
+	reply.Body = d.AppendTo(nil)
+	return reply.AppendTo(nil)
 }
 
 // answersIn returns the results, deliveries and other answers of a frame by a key that
@@ -179,18 +195,15 @@ func valueOf(b []byte) any {
 
 // extendsAnswer reports whether now is was with, at most, further elements in its arrays.
 // Times and addresses are different in each run, and sentences for people may be reworded.
-func extendsAnswer(now, was any, v machine.Version) bool {
+func extendsAnswer(now, was any) bool {
 	switch was := was.(type) {
 	case []any:
 		now, ok := now.([]any)
 		if !ok || len(now) < len(was) {
 			return false
 		}
-		if v.ProbesWithoutResults() {
-			was = withShortPause(was)
-		}
 		for i := range was {
-			if !extendsAnswer(now[i], was[i], v) {
+			if !extendsAnswer(now[i], was[i]) {
 				return false
 			}
 		}
@@ -198,7 +211,7 @@ func extendsAnswer(now, was any, v machine.Version) bool {
 	case []byte:
 		now, ok := now.([]byte)
 		list, nested := valueOf(was).([]any)
-		return ok && ((nested && extendsAnswer(valueOf(now), list, v)) || bytes.Equal(now, was))
+		return ok && ((nested && extendsAnswer(valueOf(now), list)) || bytes.Equal(now, was))
 	case string:
 		now, ok := now.(string)
 		return ok && (now == was || (isAddress(now) && isAddress(was)) || (isSentence(now) && isSentence(was)))
@@ -207,19 +220,6 @@ func extendsAnswer(now, was any, v machine.Version) bool {
 		return now == was || (isTime(now) && isTime(was))
 	}
 	return reflect.DeepEqual(now, was)
-}
-
-// withShortPause returns the fields of a closed breaker's api.BreakerInfo with the first pause of
-// machine version 6. It returns any other array unchanged.
-func withShortPause(fields []any) []any {
-	const pause = 3 // the index of OpenMs
-	closed := []any{api.BreakerClosed, false, 0, api.BreakerOpenMillis}
-	if !extendsAnswer(fields, closed, machine.VersionFirst) {
-		return fields
-	}
-	fields = slices.Clone(fields)
-	fields[pause] = api.MinProbePauseMillis
-	return fields
 }
 
 func integers(now, was any) (n, w int64, ok bool) {

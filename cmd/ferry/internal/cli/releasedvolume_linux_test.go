@@ -36,7 +36,7 @@ func TestReleasedVolumeOpens(t *testing.T) {
 		"same variables": {"RABBITMQ_DEFAULT_USER=admin", "RABBITMQ_DEFAULT_PASS=" + recordedPassword, "RABBITMQ_DEFAULT_VHOST=shop", "FERRY_DEFINITIONS=definitions.json"},
 		"no variables":   nil,
 	} {
-		for _, commit := range []string{"0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af"} {
+		for _, commit := range []string{"0ea65b3a", "0064380b", "d99f8c0c", "88edaa1e", "3226c39e", "f0fe39af", "c39d8892"} {
 			t.Run(commit+" "+name, func(t *testing.T) { openReleasedVolume(t, commit, variables) })
 		}
 	}

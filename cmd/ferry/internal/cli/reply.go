@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
 	"github.com/ferrymq/ferrymq/internal/admin/letters"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 )
 
 // replyFlags are the flags of `ferry reply`.
@@ -71,6 +72,7 @@ func (a *app) runReply(ctx context.Context, r *replyFlags, queue string) error {
 	w := &responder{worker: newWorker(a), work: echo}
 	if !r.echo {
 		surviveBrokenPipes()
+		passCommandOutput(a.Err)
 		w.work = shell.Command{Line: r.exec, ContentType: r.contentType, Log: w.log, TimeLimit: r.handlers.timeLimit}.Run
 	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
@@ -99,7 +101,7 @@ func (w *responder) answer(ctx context.Context, d *client.Delivery) error {
 	v := view.Work{Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Millis: took.Milliseconds()}
 	text := "worked"
 	if err != nil {
-		v.Error = withoutPrefixes(err.Error())
+		v.Error = errtext.Plain(err.Error())
 		text = "failed: " + plainText(letters.Summary(v.Error)) // standard error has the other lines
 	}
 	if w.app.json() { // the worker keeps an error of its output

@@ -150,7 +150,6 @@ func TestEveryRequesterGetsTheReplyOfEveryWorker(t *testing.T) {
 	t.Parallel()
 	nodes := amqptest.StartCluster(t)
 	conn := nodes[0].Conn
-	require.Eventually(t, func() bool { return conn.RequireMachineVersion(t.Context(), 4) == nil }, amqptest.Patience, 10*time.Millisecond)
 	for protocol, work := range workersByProtocol {
 		t.Run(protocol, func(t *testing.T) {
 			w := party{T: t, node: nodes[0], queue: protocol}

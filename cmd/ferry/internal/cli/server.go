@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -37,7 +36,7 @@ func (a *app) server() *cobra.Command {
 	flags := config.Register(c.Flags())
 	show := c.Flags().Bool("print-config", false, "print the effective settings as a file for --config, and end")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		settings, err := a.serverSettings(flags)
+		settings, err := a.image().ServerSettings(flags)
 		if err != nil {
 			return usageError{err}
 		}
@@ -48,7 +47,7 @@ func (a *app) server() *cobra.Command {
 			_, err := fmt.Fprint(a.Out, settings.Print())
 			return err
 		}
-		a.warnOfIgnored()
+		a.image().WarnOfIgnored()
 		return server.Run(cmd.Context(), settings, server.NewLogger(settings, a.Err), buildVersion())
 	}
 	return c
@@ -79,27 +78,4 @@ func serverUsage(c *cobra.Command) error {
 	})
 	_, err := fmt.Fprint(c.OutOrStderr(), text)
 	return err
-}
-
-// serverSettings returns the settings of `ferry server`.
-func (a *app) serverSettings(flags *config.Flags) (*config.Config, error) {
-	c, err := config.Load(flags, a.Env)
-	if err != nil {
-		return nil, err
-	}
-	c.Founding = a.founding(c.Definitions, false)
-	if !a.inContainer() {
-		return c, nil
-	}
-	defaults := config.Default()
-	defaults.Founding = c.Founding
-	// No client of a container is on loopback, so the password would otherwise work for none.
-	defaults.PasswordsWithoutTLS = c.TLSCert == "" && (c.Founding.Login != "" || c.Founding.Definitions != "")
-	if c.Secure == "" && !hasNodeData(c.Data) && hasNodeData(filepath.Join(a.devDir(c.Data), "n1")) {
-		defaults.Node = "n1"
-	}
-	if c, err = config.LoadOver(defaults, flags, a.Env); err != nil {
-		return nil, err
-	}
-	return c, a.useDataOfDev(c)
 }

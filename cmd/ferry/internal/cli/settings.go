@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 )
 
@@ -24,7 +25,7 @@ func addSettings(c *cobra.Command, rows []*settings.Setting) *settingFlags {
 	f := c.Flags()
 	for _, s := range rows {
 		byDefault := s.DefaultValue()
-		if s.None != "" || s.Kind == settings.Size {
+		if s.None != "" || s.Kind == settingtable.Size {
 			byDefault = s.Default
 		}
 		switch v := byDefault.(type) {
@@ -74,12 +75,12 @@ func (v *rateValue) String() string {
 
 // usageByPurpose prints the usage of a command, with the flags of settings in their groups.
 func usageByPurpose(c *cobra.Command) error {
-	const others settings.Group = "Flags"
+	const others settingtable.Group = "Flags"
 	text := "Usage:\n  " + c.UseLine() + "\n"
 	if c.HasExample() {
 		text += "\nExamples:\n" + c.Example + "\n"
 	}
-	for _, group := range append(slices.Clone(settings.Groups), others) {
+	for _, group := range append(slices.Clone(settingtable.Groups), others) {
 		var part pflag.FlagSet
 		for _, s := range settings.All {
 			if f := c.Flag(s.Flag); f != nil && s.Group == group {

@@ -37,9 +37,9 @@ func TestSettings(t *testing.T) {
 	// An update changes only the given settings.
 	update := func(args ...string) api.QueueSettings {
 		n.run(ExitOK, "", append([]string{"queue", "update", "orders"}, args...)...)
-		var u transport.QueueUpdate
-		n.lastOp(transport.OpQueueUpdate, &u)
-		return u.Settings
+		var u transport.QueueChange
+		n.lastOp(transport.OpQueueChange, &u)
+		return u.Change.SettingsFrom(n.replies["queue"].(transport.QueueReply).Settings)
 	}
 	n.replies["queue"] = transport.QueueReply{Name: "orders", Settings: allSet}
 	want := allSet
@@ -59,11 +59,11 @@ func TestSettings(t *testing.T) {
 
 	// An optional subscription cannot refuse messages, and a required one cannot miss any.
 	n.replies["queue"] = transport.QueueReply{Name: "orders", Topic: "events", Settings: allSet}
-	updates := n.countOps(transport.OpQueueUpdate)
+	updates := n.countOps(transport.OpQueueChange)
 	require.Contains(t, n.run(ExitUsage, "", "queue", "update", "orders", "--overflow", "reject").err, "needs --required")
 	n.replies["queue"] = transport.QueueReply{Name: "orders", Topic: "events", Required: true, Settings: allSet}
 	require.Contains(t, n.run(ExitUsage, "", "queue", "update", "orders", "--overflow", "drop-new").err, "would miss messages")
-	require.Equal(t, updates, n.countOps(transport.OpQueueUpdate))
+	require.Equal(t, updates, n.countOps(transport.OpQueueChange))
 
 	n.run(ExitUsage, "", "queue", "create", "q", "--retry", "sometimes")
 	r := n.run(ExitUsage, "", "queue", "create", "q", "--overflow", "x", "--starvation-guard", "0")
@@ -82,9 +82,8 @@ func TestShowQueue(t *testing.T) {
 		weights.Tenants = append(weights.Tenants, api.TenantInfo{Name: fmt.Sprint("b", i), Weight: 4})
 	}
 	n.replies[transport.QueryTenants] = weights
-	n.replies[transport.QueryCluster] = transport.ClusterInfo{Groups: []transport.GroupStatus{{MachineVersion: 3}}}
+	n.replies[transport.QueryDrops] = transport.DropList{}
 	require.NotContains(t, n.run(ExitOK, "", "queue", "show", "orders").out, "Dropped")
-	n.replies[transport.QueryCluster] = transport.ClusterInfo{Groups: []transport.GroupStatus{{MachineVersion: 4}}}
 	n.replies[transport.QueryDrops] = transport.DropList{Drops: []api.DropInfo{{Name: "orders", Reason: api.DropCircle, Messages: 12}}}
 	var v map[string]any
 	require.NoError(t, json.Unmarshal([]byte(n.run(ExitOK, "", "queue", "show", "orders", "-o", "json").out), &v))

@@ -41,7 +41,7 @@ func twoShards() *transport.ShardList {
 func statusOf(l *transport.ShardList) transport.ClusterInfo {
 	info := transport.ClusterInfo{Node: "n1"}
 	for _, s := range l.Shards {
-		g := transport.GroupStatus{Group: s.Group, Shard: s.Name, Leader: s.Leader, Term: 2, MachineVersion: 3}
+		g := transport.GroupStatus{Group: s.Group, Shard: s.Name, Leader: s.Leader, Term: 2, MachineVersion: api.VersionServed}
 		for _, n := range l.Nodes {
 			if strings.Contains(strings.Join(s.Nodes, " "), n.Node) {
 				g.Members = append(g.Members, transport.MemberInfo{Node: n.Node, Voter: true, Healthy: n.Connected, Leader: n.Node == s.Leader})
@@ -99,9 +99,9 @@ func TestMistakesOfShardCommands(t *testing.T) {
 func TestPendingChangeIsRepeated(t *testing.T) {
 	note := []string{"node n1 has 17 replicas"}
 	n := shardedNode(t, twoShards(), shardReply(transport.ShardReply{Revision: 5, Pending: true, Notes: note}), shardReply(transport.ShardReply{Revision: 7, Notes: note}))
-	r := n.run(ExitOK, "", "shard", "create", "web", "tax.>", "--count", "2", "--user", "old", "--durability", "memory")
+	r := n.run(ExitOK, "", "shard", "create", "web", "tax.>", "--count", "2", "--durability", "memory")
 	require.Equal(t, ran{out: "shard web created\n", err: "Note: node n1 has 17 replicas.\n"}, r)
-	require.Equal(t, transport.ShardChange{Shard: "web", Names: []string{"tax.>"}, Users: []string{"old"}, Count: 2, Durability: api.DurabilityMemory},
+	require.Equal(t, transport.ShardChange{Shard: "web", Names: []string{"tax.>"}, Count: 2, Durability: api.DurabilityMemory},
 		controlBody[transport.ShardChange](n, 1))
 
 	if !testing.Short() { // the first answer must come within the timeout
@@ -248,9 +248,9 @@ func TestDrainFailsIfItWasUndone(t *testing.T) {
 	require.Empty(t, r.out)
 }
 
-func TestTheVersionOfAShardWithoutALeaderIsALowerBound(t *testing.T) {
-	g := client.GroupInfo{MachineVersion: 3}
-	require.Equal(t, "machine version 3", versionText(g))
+func TestTheVersionOfAShardWithoutALeaderIsUnknown(t *testing.T) {
+	g := client.GroupInfo{MachineVersion: 10}
+	require.Equal(t, "machine version 10", versionText(g))
 	g.Fault = "shard billing has no leader"
-	require.Contains(t, versionText(g), "machine version 3 or later")
+	require.Equal(t, "machine version: only its leader knows", versionText(g))
 }

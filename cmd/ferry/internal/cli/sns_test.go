@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
@@ -65,6 +66,28 @@ func TestTraceFindsTheCopiesOfAnSNSMessage(t *testing.T) {
 	}
 }
 
+func TestARestoredQueueFindsTheSubscriptionThatHasOutlivedIt(t *testing.T) {
+	t.Parallel()
+	x, file := newSNSRig(t), filepath.Join(t.TempDir(), "backup")
+	x.ok("backup create " + file)
+	x.SNS("Unsubscribe", "SubscriptionArn", x.Subscribe(eventsARN, "paid"))
+	x.Subscribe(eventsARN, "paid", "FilterPolicyScope", "MessageBody", "FilterPolicy", `{"kind": ["sent"]}`)
+	require.NoError(t, x.Conn.DeleteQueue(t.Context(), "paid"))
+	require.Regexp(t, "paid .* no queue", x.ok("exchange bindings events"))
+	listed := x.ok("backup restore "+file+" --queues paid", "exchange bindings events --to paid")
+	require.Regexp(t, `^[^\n]*\n[^\n]*sent[^\n]* active\n$`, listed)
+	x.Subscribe(eventsARN, "paid") // as a service does at each start
+	require.Contains(t, x.ok("exchange bindings events --to paid"), "sent")
+}
+
+func TestRevokingTheRightOnARedriveQueueNeedsForce(t *testing.T) {
+	t.Parallel()
+	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "shop.cred")
+	x.ok("user add shop --manage > --consume > --publish dead --publish q --out "+file, "exchange create x",
+		`exchange bind x q --arguments {"RedrivePolicy":{"deadLetterTargetArn":"arn:aws:sqs:r:1:dead"}} --key `+snstopic.Key("x", "q")+" --credentials "+file)
+	require.Regexp(t, `x to queue dead \(RedrivePolicy for q, owner shop\)`, x.run(ExitRefused, "user revoke shop --publish dead").err)
+}
+
 func TestARestoreKeepsSNSTopics(t *testing.T) {
 	t.Parallel()
 	old, file := newSNSRig(t), filepath.Join(t.TempDir(), "backup")
@@ -77,5 +100,16 @@ func TestARestoreKeepsSNSTopics(t *testing.T) {
 		x.publish("sent")
 		require.Contains(t, x.ok("queue show audit -o json"), `"ready":3,`)
 		require.Contains(t, x.ok("queue show paid -o json"), `"ready":2,`)
+	}
+}
+
+func TestCommandsSayThatANameIsAnSNSTopic(t *testing.T) {
+	t.Parallel()
+	x := newSNSRig(t)
+	for _, line := range []string{"topic show events", "publish events hello", "exchange publish events hello", "cron add nightly --to events --every 1h hello"} {
+		r := ferry(t, map[string]string{urlVariable: x.NativeURL}, "", strings.Fields(line)...)
+		require.NotEqual(t, ExitOK, r.code, line)
+		require.Regexp(t, "is a topic of SNS.*publish through SNS", r.err, line)
+		require.NotContains(t, r.err, "create it", line)
 	}
 }

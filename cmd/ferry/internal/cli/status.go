@@ -180,8 +180,8 @@ func printGroup(b *bytes.Buffer, c health.Cluster, s health.Shard) error {
 
 func versionText(g client.GroupInfo) string {
 	text := fmt.Sprintf("machine version %d", g.MachineVersion)
-	if g.Fault != "" { // the node knows only a version that the shard has had
-		return text + " or later: only its leader knows"
+	if g.Fault != "" {
+		return "machine version: only its leader knows"
 	}
 	if g.VersionNote != "" {
 		text += ": " + g.VersionNote

@@ -25,6 +25,7 @@ import (
 	"github.com/ferrymq/ferrymq/console"
 	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
@@ -160,11 +161,11 @@ var (
 
 // sampleOf returns a value that is not the default.
 func sampleOf(row *settings.Setting) string {
-	if row.Kind == settings.Word {
+	if row.Kind == settingtable.Word {
 		return row.Words[1]
 	}
-	return map[settings.Kind]string{settings.Switch: "true", settings.Number: "30", settings.Count: "30", settings.Size: "3MiB",
-		settings.Duration: "2m", settings.Name: "other", settings.Text: "a.b"}[row.Kind]
+	return map[settingtable.Kind]string{settingtable.Switch: "true", settingtable.Number: "30", settingtable.Count: "30", settingtable.Size: "3MiB",
+		settingtable.Duration: "2m", settingtable.Name: "other", settingtable.Text: "a.b"}[row.Kind]
 }
 
 // companions are the settings that others need on some surface.
@@ -177,7 +178,7 @@ var companions = map[string]string{
 func (s surfaces) shows(queue string, row *settings.Setting, plain string) {
 	text := sampleOf(row)
 	field, _ := json.Marshal(s.inJSON(row, text))
-	if row.Line == settings.LineBreaker {
+	if row.Line == settingtable.LineBreaker {
 		field = []byte(`\{"state":"closed"`)
 	}
 	for _, shown := range []string{s.want(ExitOK, "queue show -o json "+queue), s.request("GET", "/v1/queues/"+queue, nil, nil)} {
@@ -330,22 +331,16 @@ func TestTheRetryDelayInForceIsShown(t *testing.T) {
 
 func TestUpdatesOfQueues(t *testing.T) {
 	t.Parallel()
-	versions := []int{3, int(machine.VersionCurrent)}
-	if !testing.Short() {
-		versions = append(versions, 4, 5, 6, 7, 8, 9)
-	}
-	for _, version := range versions {
+	for version := int(machine.VersionServed); version <= int(machine.VersionCurrent); version++ {
 		s := newSurfaces(t, "--machine-version", strconv.Itoa(version))
-		require.NoError(t, s.node.Conn.RequireMachineVersion(t.Context(), version))
+		require.NoError(t, s.node.Conn.Internal().RequireMachineVersion(t.Context(), version))
 		s.run(fmt.Sprint("version ", version), func(s surfaces) {
 			s.run("a refused one changes nothing", refusedUpdate)
 			s.run("overflow governs both limits", overflowGovernsBothLimits)
 			s.run("one that deletes says so and asks", deletingUpdate)
 			s.run("a file that deletes asks", deletingFile)
 			s.run("an exchange keeps its key", exchangeKeepsItsKey)
-			if version >= 4 {
-				s.run("all count at the same time", concurrentUpdates)
-			}
+			s.run("all count at the same time", concurrentUpdates)
 		})
 	}
 }

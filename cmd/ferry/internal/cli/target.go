@@ -64,7 +64,7 @@ func (a *app) chooseTarget(flags *pflag.FlagSet) {
 		t.credentials = a.env(credentialsVariable, "")
 	}
 	if t.credentialsFrom == fromDefault && t.urlFrom == fromDefault {
-		t.credentials = a.localCredentials()
+		t.credentials = a.image().LocalCredentials()
 	}
 	if t.credentials == "" || (t.url != "" && t.urlFrom != fromDefault) {
 		return

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"io"
 	"net"
@@ -24,6 +25,14 @@ func completions(t *testing.T, url, line string) string {
 	return strings.Join(strings.Fields(strings.TrimSuffix(r.out, ":4\n")), " ")
 }
 
+// stopOnWrite is an output that interrupts its command.
+type stopOnWrite context.CancelFunc
+
+func (stop stopOnWrite) Write(p []byte) (int, error) {
+	stop()
+	return len(p), nil
+}
+
 // This test is not parallel, because completion waits only a second for names.
 func TestEverydayCommands(t *testing.T) {
 	url := "ferry://" + doortest.Start(t).Config.Listen
@@ -38,7 +47,10 @@ func TestEverydayCommands(t *testing.T) {
 	run(t, ExitOK, "", "exchange", "create", "outside")
 
 	t.Run("units", func(t *testing.T) {
-		var q view.Queue
+		var q struct {
+			TTLMillis int64  `json:"ttl_ms"`
+			MaxBytes  uint64 `json:"max_bytes"`
+		}
 		require.NoError(t, json.Unmarshal([]byte(run(t, ExitOK, "", "queue", "show", "orders", "--json").out), &q))
 		require.EqualValues(t, 7*24*3600*1000, q.TTLMillis)
 		require.EqualValues(t, 1e9, q.MaxBytes)
@@ -81,6 +93,27 @@ func TestEverydayCommands(t *testing.T) {
 		require.Equal(t, body, d.Body)
 		require.Contains(t, show(screen, "design", "q", "--rate", "10", "--handler", "1s"), "\x1b[1m")
 	})
+	t.Run("the command of --exec keeps only its colors and progress line", func(t *testing.T) {
+		const passes, script = "\x1b[1;32mPASS\x1b[0m 10%\r50%", `body=$(cat); printf %s "$body"; printf %s "$body" >&2`
+		const body, want = passes + "\x1b]0;title\a\x1b[2J", passes + `\x1b]0;title\x07\x1b[2J`
+		run(t, ExitOK, "", "queue", "create", "jobs")
+		work := func(ctx context.Context, out, log io.Writer, args ...string) int {
+			s := Streams{Out: out, Err: log, Screen: true, Terminal: true, Env: func(string) (string, bool) { return "", false }}
+			return Run(ctx, append(args, "jobs", "--exec", script, "--url", url), s)
+		}
+		var out, log strings.Builder
+		run(t, ExitOK, "", "publish", "jobs", body)
+		require.Equal(t, ExitOK, work(t.Context(), &out, &log, "consume", "--count", "1", "--idle", patience))
+		require.Equal(t, want, out.String())
+		require.Equal(t, want, log.String())
+
+		log.Reset()
+		run(t, ExitOK, "", "publish", "jobs", body)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		require.Equal(t, ExitOK, work(ctx, stopOnWrite(stop), &log, "reply"))
+		require.Contains(t, log.String(), want)
+	})
 	t.Run("completion", func(t *testing.T) {
 		for line, want := range map[string]string{
 			"consume o": "orders orders.dlq", "publish o": "offers orders orders.dlq", "queue show orders.": "orders.dlq",
@@ -112,10 +145,4 @@ func TestCompletionOffersOnlyNamesThatMeanNothingToAShell(t *testing.T) {
 	n := newFakeNode(t)
 	n.replies[transport.QueryQueues] = transport.QueueList{Queues: []api.QueueInfo{{Name: "$HOME"}, {Name: "a\nb"}, {Name: "fine"}}}
 	require.Equal(t, "fine", completions(t, n.url, "consume "))
-}
-
-func TestWhoamiAtAnOlderNode(t *testing.T) {
-	n := newFakeNode(t)
-	require.Contains(t, n.run(ExitOK, "", "whoami").out, "unknown: the node runs an older build")
-	require.JSONEq(t, `{"user":"anonymous","without_users":false,"node":"n1"}`, n.run(ExitOK, "", "whoami", "-o", "json").out)
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/settingtable"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -31,7 +33,7 @@ func (a *app) topicCreate() *cobra.Command {
 			"also one with other settings. A topic and a queue cannot have the same name.",
 	}
 	ifMissing := ifMissingFlag(c)
-	given := addSettings(c, settings.For(settings.Topics))
+	given := addSettings(c, settings.For(settingtable.Topics))
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		change, err := given.change()
 		if err != nil {
@@ -171,7 +173,7 @@ func (a *app) topicSubscribe() *cobra.Command {
 	f.BoolVar(&s.Session, "session", false, "print the messages, and delete the subscription at the end")
 	expiry := f.Duration("session-expiry", sessionExpiry, "with --session: how long the subscription stays if this command is killed or cut off, 1s to 168h")
 	ifMissing := ifMissingFlag(c)
-	queue := addSettings(c, settings.For(settings.NewSubscriptions))
+	queue := addSettings(c, settings.For(settingtable.NewSubscriptions))
 	c.SetUsageFunc(usageByPurpose)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		s.Topic, s.Queue = args[0], args[1]
@@ -270,19 +272,24 @@ func (a *app) topicSubscriptions() *cobra.Command {
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			queues, rows := []view.Queue{}, [][]string{}
+			queues := []view.Queue{}
+			var infos []client.QueueInfo
 			for info, err := range conn.Subscriptions(ctx, args[0], a.readOptions(*stale)...) {
 				if err != nil {
 					return err
 				}
 				q := view.QueueOf(info)
 				q.Unapplied = a.unapplied
-				queues = append(queues, q)
-				rows = append(rows, []string{q.Name, info.Filter, kindText(info), count(q.Ready), count(q.Leased),
-					bytesText(q.Bytes), count(q.Published), count(q.Missed), q.State()})
+				queues, infos = append(queues, q), append(infos, info)
 			}
 			if a.json() {
 				return printJSON(a.Out, queues)
+			}
+			var rows [][]string
+			cluster := a.statusForStates(ctx, conn, *stale)
+			for _, q := range infos {
+				rows = append(rows, []string{q.Name, q.Filter, kindText(q), count(q.Ready), count(q.Leased),
+					bytesText(q.Bytes), count(q.Published), count(q.Missed), view.StateText(health.QueueOf(&q, cluster))})
 			}
 			return table(a.Out, []string{"QUEUE", "FILTER", "KIND", "READY", "LEASED", "BYTES", "PUBLISHED", "MISSED", "STATE"}, rows)
 		})

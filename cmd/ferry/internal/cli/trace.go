@@ -19,7 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// lettersSearchTime is how long `ferry trace` reads dead letters.
+// lettersSearchTime is how long `ferry trace` reads dead letters and histories.
 const lettersSearchTime = 5 * time.Second
 
 func (a *app) trace() *cobra.Command {
@@ -30,8 +30,8 @@ func (a *app) trace() *cobra.Command {
 			"a message ID like 0-17-3, the MessageId of SQS, or an ID that the sender knows: AMQP's\n" +
 			"message ID, the correlation ID, a header correlation-id, the deduplication ID, or the\n" +
 			"trace ID of traceparent. A sender's ID needs the rights look and consume on a queue.\n" +
-			"If the trace has forgotten older events, the dead letters are searched too, for up to\n" +
-			"5 seconds. The last lines show how far back the trace reaches, and what was searched.\n" +
+			"If the trace has forgotten older events, dead letters and histories are searched too, for\n" +
+			"up to 5 seconds. The last lines show how far back the trace reaches, and what was searched.\n" +
 			"Exit code 3: nothing that was searched has the ID. 4: a shard or queue did not answer.",
 		Example: "  ferry trace order-17\n  ferry trace order-17 --all-queues\n  ferry trace 0-17-3 -o json",
 	}
@@ -95,17 +95,23 @@ func (a *app) printTrace(id string, r *search.Result, title func(string) string)
 		return printJSON(a.Out, view.SearchOf(id, r))
 	}
 	t := r.History()
-	if len(t.Events) == 0 {
+	var lines []string
+	if len(t.Events) > 0 {
+		if err := printEvents(a.Out, t, view.TraceOf(id, t), title); err != nil {
+			return err
+		}
+		lines = append(lines, "")
+	} else if len(r.Kept) == 0 {
 		return nil
 	}
-	if err := printEvents(a.Out, t, view.TraceOf(id, t), title); err != nil {
-		return err
-	}
-	var lines []string
 	for i := range r.Held {
 		lines = append(lines, r.Held[i].ID.String()+" "+view.HeldText(&r.Held[i], title))
 	}
-	_, err := fmt.Fprintf(a.Out, "\n%s\n", visible.Lines(strings.Join(append(lines, traceNotes(id, r)...), "\n")))
+	for _, k := range r.Kept {
+		lines = append(lines, fmt.Sprintf("%v is in the history of %s, published at %s; to replay it: %v", k.ID, title(k.Source), view.Time(k.EnqueuedAt),
+			remedy.Ferry("replay", k.Source).Flag("--id", k.ID.String()).Flag("--to", "QUEUE")))
+	}
+	_, err := fmt.Fprintln(a.Out, visible.Lines(strings.Join(append(lines, traceNotes(id, r)...), "\n")))
 	return err
 }
 
@@ -132,7 +138,7 @@ func traceOutcome(ctx context.Context, id string, r *search.Result) error {
 	switch {
 	case c != nil && ctx.Err() != nil:
 		return fmt.Errorf("trace of %s: %w: %s", remedy.Quote(id), ctx.Err(), c.Summary())
-	case len(r.Timeline.Events) > 0 || len(r.Held) > 0:
+	case len(r.Timeline.Events) > 0 || r.Found() > 0:
 		return nil
 	case r.NoTrace != nil:
 		return fmt.Errorf("%w%s", r.NoTrace, strings.TrimPrefix(notes, r.NoTrace.Error()))

@@ -163,3 +163,15 @@ func TestTraceByASendersIDNeedsLookAndConsume(t *testing.T) {
 	require.Regexp(t, `(?s)published +open.*moved +open.*to \(hidden\)`, want(ExitOK, "trace order-17"))
 	require.NotContains(t, want(ExitOK, "trace order-17 -o json"), "secret")
 }
+
+func TestTraceFindsAnAckedMessageInAHistory(t *testing.T) {
+	t.Parallel()
+	want := traceScene(t, doortest.Start(t, "--trace-events", "0"), "")
+	for _, line := range []string{"queue create pay", "keep pay --for 1d --max-bytes 1MiB --max-memory 1MiB", "publish pay x --correlation-id order-17", "consume pay --count 1"} {
+		want(ExitOK, line)
+	}
+	var v view.Trace
+	require.NoError(t, json.Unmarshal([]byte(want(ExitOK, "trace order-17 -o json")), &v))
+	require.Equal(t, "pay.history", v.Kept[0].Queue)
+	require.Regexp(t, "is in the history of pay.*ferry replay pay --id "+v.Kept[0].ID, want(ExitOK, "trace order-17"))
+}

@@ -12,7 +12,7 @@ import (
 
 // Version is the version of FerryMQ. Between releases it is that of the next one, with "-dev". The
 // Makefile reads this line, and has the linker replace the value if it is given another VERSION.
-var Version = "0.10.0-dev"
+var Version = "0.11.0-dev"
 
 // Commit is set by the linker, because Go records no commit in a Docker build or with -buildvcs=false.
 var Commit string

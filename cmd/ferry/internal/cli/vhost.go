@@ -20,7 +20,7 @@ import (
 // inVhost reports whether a word in the line of use of a command stands for a queue or exchange.
 func inVhost(c *cobra.Command, word string) bool {
 	switch strings.Trim(word, "[.]") {
-	case "QUEUE", "EXCHANGE", "DESTINATION":
+	case "QUEUE", "EXCHANGE", "DESTINATION", "SOURCE":
 		return c.Parent().Name() != "topic" // AMQP has no subscriptions
 	case "NAME", "PREFIX":
 		return slices.Contains([]string{"ferry", "queue", "exchange"}, c.Parent().Name())

@@ -42,12 +42,9 @@ func identityFields(id client.Identity, t *target) []string {
 	if t.credentials != "" {
 		pairs = append(pairs, "Credentials", t.credentials+" (from "+t.credentialsFrom.name("credentials", credentialsVariable)+")")
 	}
-	switch u := id.Rights; {
-	case u == nil:
-		pairs = append(pairs, "Rights", "unknown: the node runs an older build")
-	case id.WithoutUsers:
+	if u := id.Rights; id.WithoutUsers {
 		pairs = append(pairs, "Rights", "all, because the cluster has no users")
-	default:
+	} else {
 		pairs = append(pairs, "Rights", orNone(rightsText(u)))
 		if u.PublishRate > 0 {
 			pairs = append(pairs, "Publish rate", api.Count(u.PublishRate, "message")+" a second at each node")

@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/textfile"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -24,11 +24,8 @@ const (
 	MaxBytes = api.MaxMessageBytesV4
 )
 
-var (
-	// ErrTooLong is the error for more than MaxBytes.
-	ErrTooLong = fmt.Errorf("longer than %d bytes, the highest --message-max", api.MaxBodyBytesV4)
-	errUTF16   = fmt.Errorf("%w: --raw publishes the bytes unchanged", bom.ErrNotUTF16)
-)
+// ErrTooLong is the error for more than MaxBytes.
+var ErrTooLong = fmt.Errorf("longer than %d bytes, the highest --message-max", api.MaxBodyBytesV4)
 
 // Reader reads the lines of an input. They end in LF or CRLF. In an input without LF they end in CR.
 // Otherwise a CR is a part of its line, as in HL7.
@@ -42,13 +39,13 @@ type Reader struct {
 
 // NewReader returns a reader that ends with the error of ctx, also while its input has nothing to
 // read. Unless raw is set, it removes a byte-order mark and converts UTF-16 to UTF-8. For that it
-// waits for the first bytes. With raw, CR alone never ends a line.
+// waits for the first three bytes. With raw, CR alone never ends a line.
 func NewReader(ctx context.Context, in io.Reader, raw bool) *Reader {
-	r := &Reader{in: bufio.NewReaderSize(readUntil(ctx, in), readAhead), raw: raw, end: '\n'}
+	in = readUntil(ctx, in)
 	if !raw {
-		r.in = bom.Decode(r.in)
+		in = textfile.NewReader(in)
 	}
-	return r
+	return &Reader{in: bufio.NewReaderSize(in, readAhead), raw: raw, end: '\n'}
 }
 
 // Next returns the next line, copied and without its line end, or io.EOF. The last line needs no
@@ -62,8 +59,6 @@ func (r *Reader) Next() ([]byte, error) {
 		return r.Next()
 	case tooLong:
 		return nil, ErrTooLong
-	case errors.Is(err, bom.ErrNotUTF16):
-		return nil, errUTF16
 	case err == nil:
 		line = bytes.TrimSuffix(line[:len(line)-1], []byte("\r"))
 	case !last:

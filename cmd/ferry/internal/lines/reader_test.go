@@ -60,7 +60,9 @@ func TestLinesOfMarkedText(t *testing.T) {
 		{"a mark that is kept", "\uFEFFa\nb", true, []string{"\uFEFFa", "b"}},
 		{"UTF-16 that is kept", "\xff\xfea\x00\n\x00b\x00", true, []string{"\xff\xfea\x00", "\x00b\x00"}},
 		{"no text", "\xfe\x00\xff\n\xef\xbb", false, []string{"\xfe\x00\xff", "\xef\xbb"}},
-		{"UTF-32", "\xff\xfe\x00\x00a\x00\x00\x00", false, []string{"\xff\xfe\x00\x00a\x00\x00\x00"}},
+		{"UTF-32 that is kept", "\xff\xfe\x00\x00a\x00\x00\x00", true, []string{"\xff\xfe\x00\x00a\x00\x00\x00"}},
+		{"broken UTF-16", "\xff\xfea\x00\n\x00b", false, []string{"a", "\ufffd"}},
+		{"Windows-1252", "gr\xfc\xdfe\n", false, []string{"gr\xfc\xdfe"}},
 		{"CR", "a\r\rb\rc", false, []string{"a", "", "b", "c"}},
 		{"CR in UTF-16", inUTF16("a\rb\r", false), false, []string{"a", "b"}},
 		{"CR in more than the longest line", strings.Repeat(long+"\r", many), false, slices.Repeat([]string{long}, many)},
@@ -78,10 +80,6 @@ func TestLinesOfMarkedText(t *testing.T) {
 				require.Equal(t, c.want, got, "a byte at a time")
 			}
 		})
-	}
-	for _, bad := range []string{"\xff\xfea\x00\n\x00b", "\xff\xfea\x00\n\x00\x00\xd8b\x00", "\xfe\xff\xd8\x00"} {
-		_, err := linesOf(strings.NewReader(bad), false)
-		require.ErrorIs(t, err, errUTF16, "%q", bad)
 	}
 }
 

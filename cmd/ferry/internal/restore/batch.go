@@ -13,7 +13,9 @@ import (
 type batch struct {
 	of       *Queue
 	messages []client.Message
-	requests uint64 // left out
+	sizes    []uint64 // of the headers and body of each message
+	requests uint64   // left out
+	outdated uint64   // left out, because the queue has a newer unique job
 	refused  uint64
 	next     position
 }
@@ -31,7 +33,7 @@ func (r *run) read(at position, most int) (*batch, error) {
 		if err := r.fill(c, most); err != nil {
 			return nil, fmt.Errorf("%s: queue %s: %w", r.o.File, q.InBackup.Name, err)
 		}
-		if len(c.messages) > 0 || c.requests > 0 {
+		if len(c.messages) > 0 || c.requests+c.outdated > 0 {
 			return c, nil
 		}
 	}
@@ -52,7 +54,7 @@ func (r *run) fill(c *batch, most int) error {
 			if err != nil {
 				return err
 			}
-			m, deadline, err := client.MessageOf(r.envelopes.fit(record, r.o.Note))
+			m, deadline, err := client.MessageOf(record)
 			if err != nil {
 				return fmt.Errorf("message %v: %w", b.ID, err)
 			}
@@ -61,11 +63,15 @@ func (r *run) fill(c *batch, most int) error {
 				c.requests++
 				continue
 			}
+			if c.of.jobs[m.DedupID] {
+				c.outdated++
+				continue
+			}
 			r.setTimes(&m, &b.MessageInfo)
-			c.messages = append(c.messages, m)
+			c.messages, c.sizes = append(c.messages, m), append(c.sizes, uint64(b.Bytes))
 		}
 		c.next.sequence = max(c.next.sequence, page.Next)
-		more = page.More && len(c.messages) < most && c.requests < batchMax
+		more = page.More && len(c.messages) < most && c.requests+c.outdated < batchMax
 	}
 	return nil
 }

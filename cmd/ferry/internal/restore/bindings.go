@@ -8,6 +8,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/snstopic"
+	"github.com/ferrymq/ferrymq/internal/snstopic/subscription"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -58,7 +60,7 @@ func (x binder) bindQueue(ctx context.Context, queue string) error {
 // bind adds a binding, and returns the exchanges that it or an interrupted restore has created for that.
 func (x binder) bind(ctx context.Context, saved api.Binding) (created []string, err error) {
 	b := client.Binding{Source: saved.Source, Destination: saved.Destination, ToExchange: saved.ToExchange, Key: saved.Key, Arguments: saved.Arguments}
-	err = x.conn.Bind(ctx, b)
+	err = x.store(ctx, b)
 	if resumes := err == nil && x.incomplete[resource{kindExchange, b.Source}]; !resumes && !errors.Is(err, client.ErrNoExchange) {
 		return nil, err
 	}
@@ -71,7 +73,28 @@ func (x binder) bind(ctx context.Context, saved api.Binding) (created []string, 
 			created = append(created, e.Name)
 		}
 	}
-	return created, x.conn.Bind(ctx, b)
+	return created, x.store(ctx, b)
+}
+
+// store adds a binding. A subscription of SNS may have outlived its queue in the cluster, and then keeps its attributes.
+func (x binder) store(ctx context.Context, b client.Binding) error {
+	if !subscription.Is(&b) {
+		return x.conn.Bind(ctx, b)
+	}
+	for other := range x.saved.FromKey(b.Source, b.Key) { // the backup may have several revisions
+		if other.Key != b.Key {
+			break
+		}
+		if other.Destination == b.Destination && !other.ToExchange && snstopic.Compare(other.Arguments, b.Arguments) > 0 {
+			b.Arguments = other.Arguments
+		}
+	}
+	return subscription.Change(ctx, x.conn, b.Source, b.Key, func(old *subscription.Subscription) (*client.Binding, error) {
+		if old != nil {
+			return new(old.Renewed()), nil
+		}
+		return &b, nil
+	})
 }
 
 // withAlternates returns a saved exchange. One in memory is followed by its alternates, which get into its

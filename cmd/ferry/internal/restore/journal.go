@@ -52,7 +52,7 @@ func (j *journal) sets() map[string]resources {
 
 // readJournal returns the journal of an interrupted restore, or an empty one.
 func (r *Restore) readJournal(ctx context.Context) (*journal, error) {
-	l, err := readLayout(ctx, r.conn)
+	l, err := r.conn.Shards(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,10 @@ func (r *Restore) findMissing(ctx context.Context) (failed error) {
 			q.OtherSettings = now.Settings != q.settings() || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter ||
 				now.DeadLetterTarget != q.InBackup.DeadLetterTarget || now.Rules != q.InBackup.Rules.OrNone()
 		}
-		q.Created, q.overflowed = j.created[x], now.Overflowed
+		q.Created, q.before, q.last = j.created[x], now, now
+		if err := r.readJobs(ctx, q); err != nil {
+			return err
+		}
 	}
 	r.walk(func(x resource) bool {
 		var err error

@@ -33,6 +33,22 @@ func parsePosition(text string) (p position, err error) {
 	return p, err
 }
 
-// marker returns the message in the progress queue. It has no body, because a message of 1 MiB leaves
-// no room for one in the transaction.
-func (p position) marker() client.Message { return client.Message{CorrelationID: p.String()} }
+// tally lets a repetition report the messages that an interrupted restore has not stored.
+type tally struct {
+	missing uint64 // refused, or skipped by a deduplication window
+	// duplicates is the counter of the position's queue before the last transaction. Only the result of that
+	// transaction says what it has skipped, so missing lacks those.
+	duplicates uint64
+}
+
+// tallyOf returns the tally in a marker. That of an earlier release has none.
+func tallyOf(d *client.Delivery) (t tally, ok bool) {
+	_, err := fmt.Sscan(d.ContentType, &t.missing, &t.duplicates)
+	return t, err == nil
+}
+
+// marker returns the message in the progress queue. It has no body or headers, because a message of 1 MiB
+// leaves no room for them in the transaction.
+func (p position) marker(t tally) client.Message {
+	return client.Message{CorrelationID: p.String(), ContentType: fmt.Sprint(t.missing, t.duplicates)}
+}

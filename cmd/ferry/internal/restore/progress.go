@@ -17,14 +17,6 @@ type shards struct {
 	owners  route.Table
 }
 
-func readLayout(ctx context.Context, conn *client.Conn) (client.ShardLayout, error) {
-	l, err := conn.Shards(ctx)
-	if errors.Is(err, client.ErrUnsupported) { // a node of an earlier release
-		return client.ShardLayout{}, nil
-	}
-	return l, err
-}
-
 func shardsOf(l client.ShardLayout) shards {
 	s := shards{byGroup: map[uint32]client.ShardInfo{}}
 	groups := map[string][]uint32{}
@@ -83,7 +75,7 @@ func (p progressQueue) create(ctx context.Context, conn *client.Conn) error {
 	if err != nil || info.Published > 0 {
 		return err
 	}
-	first := position{}.marker()
+	first := position{}.marker(tally{})
 	first.DedupID = "first" // two commands may begin at once
 	_, err = conn.Publish(ctx, p.name, first)
 	return err

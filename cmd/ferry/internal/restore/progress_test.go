@@ -30,7 +30,7 @@ func TestProgressQueueIsInTheShardOfItsTarget(t *testing.T) {
 	} {
 		require.Equal(t, want, s.progressBeside(queue, "id"), queue)
 	}
-	require.Equal(t, progressQueue{name: "restore.id"}, shards{}.progressBeside("orders", "id"), "a cluster of an earlier release")
+	require.Equal(t, progressQueue{name: "restore.id"}, shards{}.progressBeside("orders", "id"), "a cluster without a layout")
 
 	s = shardsOf(client.ShardLayout{Shards: []client.ShardInfo{{Name: "main"}, {Name: "restore", Group: 1, Names: []string{"restore.>"}}}})
 	require.Equal(t, progressQueue{name: "orders.restore.id"}, s.progressBeside("orders", "id"))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -22,6 +23,8 @@ type run struct {
 	limit     int       // most messages of the next transaction
 	committed time.Time // when the last transaction was committed
 	unknown   *batch    // its outcome is unknown; nil: none
+
+	missing uint64 // as in tally
 }
 
 // Publish publishes all messages that no earlier restore has published.
@@ -69,10 +72,14 @@ func (r *run) steps(ctx context.Context) error {
 		}
 		if r.committed.IsZero() {
 			r.resume(at)
+			t, _ := tallyOf(d)
+			r.missing, r.missedEarlier = t.missing, r.missedEarlier+t.missing
+			r.warnOfUnseenSkips(ctx, d, at)
 			r.committed = time.Now()
 		}
 		if c := r.unknown; c != nil && at == c.next {
 			r.count(c, client.TxResult{Receipts: make([]client.Receipt, len(c.messages))})
+			r.warnOfUnseenSkips(ctx, d, at)
 		}
 		r.unknown = nil
 		if at.done {
@@ -105,6 +112,20 @@ func (r *run) resume(at position) {
 	r.o.Progress(r.handled, r.total)
 }
 
+// warnOfUnseenSkips warns if a deduplication window may have skipped messages of the transaction that has led to a
+// position, and whose result is unknown. The counter also has the duplicates of other publishers.
+func (r *run) warnOfUnseenSkips(ctx context.Context, d *client.Delivery, at position) {
+	t, ok := tallyOf(d)
+	i := slices.IndexFunc(r.queues, func(q *Queue) bool { return q.InBackup.Name == at.queue })
+	if !ok || i < 0 {
+		return
+	}
+	if now, err := r.conn.Queue(ctx, r.queues[i].Name); err == nil && now.Settings.Dedup > 0 && now.Duplicates > t.duplicates {
+		r.o.Note("Warning: the deduplication window of %s has skipped %s since the last step before the interruption. They may be of that step.",
+			now.Name, api.Count(now.Duplicates-t.duplicates, "message"))
+	}
+}
+
 // countAfter returns the number of messages in the backup that come after a sequence number.
 func (q *Queue) countAfter(sequence uint64) (n uint64) {
 	for page, more := (fsm.BrowsePage{Next: sequence}), true; more; more = page.More {
@@ -129,13 +150,14 @@ func (r *run) step(ctx context.Context, d *client.Delivery, at position) error {
 		if err != nil {
 			return err
 		}
-		result, err := r.commit(ctx, d, c)
-		if concernsMessage(err) && len(c.messages) == 1 {
-			if r.first == nil {
-				r.first = err
-			}
-			c.messages, c.refused = nil, 1
-			result, err = r.commit(ctx, d, c)
+		var result client.TxResult
+		fit, err := r.awaitRoom(ctx, c)
+		if err == nil && fit < len(c.messages) {
+			r.limit = fit
+			continue
+		}
+		if err == nil {
+			result, err = r.commitOrSkip(ctx, d, c)
 		}
 		switch {
 		case err == nil:
@@ -166,6 +188,19 @@ func concernsMessage(err error) bool {
 	return errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrInvalid)
 }
 
+// commitOrSkip commits a batch. If its only message is refused, the position moves on without it.
+func (r *run) commitOrSkip(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
+	result, err := r.commit(ctx, d, c)
+	if !concernsMessage(err) || len(c.messages) != 1 {
+		return result, err
+	}
+	if r.first == nil {
+		r.first = err
+	}
+	c.messages, c.refused = nil, 1
+	return r.commit(ctx, d, c)
+}
+
 func (r *run) commit(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
 	limit := commitLimit
 	if len(c.messages) == 1 { // a large message is alone
@@ -178,7 +213,11 @@ func (r *run) commit(ctx context.Context, d *client.Delivery, c *batch) (client.
 	for _, m := range c.messages {
 		tx.Publish(c.of.Name, m)
 	}
-	tx.Publish(r.progress.name, c.next.marker())
+	t := tally{missing: r.missing + c.refused}
+	if c.of != nil {
+		t.duplicates = c.of.last.Duplicates
+	}
+	tx.Publish(r.progress.name, c.next.marker(t))
 	return tx.Commit(ctx)
 }
 
@@ -187,6 +226,10 @@ func (r *run) count(c *batch, result client.TxResult) {
 		switch {
 		case receipt.Duplicate:
 			c.of.Duplicates++
+			if c.of.last.Settings.Dedup > 0 { // otherwise it is a unique job, which the queue has
+				c.of.skipped++
+				r.missing++
+			}
 		case receipt.Dropped:
 			c.of.Dropped++
 		default:
@@ -195,8 +238,10 @@ func (r *run) count(c *batch, result client.TxResult) {
 	}
 	if c.of != nil {
 		c.of.Requests += c.requests
+		c.of.Duplicates += c.outdated
 		c.of.Refused += c.refused
 	}
-	r.handled += uint64(len(c.messages)) + c.requests + c.refused
+	r.missing += c.refused
+	r.handled += uint64(len(c.messages)) + c.requests + c.outdated + c.refused
 	r.o.Progress(r.handled, r.total)
 }

@@ -1,9 +1,6 @@
 package split
 
 import (
-	"maps"
-	"slices"
-
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -14,7 +11,7 @@ import (
 // ignores the nodes of a backup.
 const anyNode = "any"
 
-// addShards returns the layout of a backup with the shards, names and users of the options.
+// addShards returns the layout of a backup with the shards and names of the options.
 func addShards(c fsm.Catalog, o Options) (*layout.Layout, error) {
 	edit := c.Layout.Edit()
 	edit.Handover = nil // a restore gives it up too
@@ -49,31 +46,9 @@ func addShards(c fsm.Catalog, o Options) (*layout.Layout, error) {
 		return nil, refuse("it has these shards already: name a new one")
 	}
 	edit.Assign(changes)
-	if err := assignUsers(edit, c.Access, o.Homes); err != nil {
-		return nil, err
-	}
 	l, err := edit.Seal()
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
 	return l, nil
-}
-
-func assignUsers(edit *layout.Layout, users fsm.Access, homes map[string]string) error {
-	if edit.Homes == nil {
-		edit.Homes = map[string]uint32{}
-	}
-	for _, user := range slices.Sorted(maps.Keys(homes)) {
-		switch shards := edit.Named(homes[user]); {
-		case users.Rules.User(user) == nil:
-			return refuse("it has no user %s", user)
-		case len(shards) != 1:
-			return refuse("user %s needs one shard, and %d have the name %s", user, len(shards), homes[user])
-		case shards[0].Group == route.Main:
-			delete(edit.Homes, user)
-		default:
-			edit.Homes[user] = shards[0].Group
-		}
-	}
-	return nil
 }

@@ -44,9 +44,9 @@ var columns = []column{
 // stateText returns the state of a queue, and how full it is if a limit is near.
 func stateText(q *view.TopQueue) string {
 	if l := api.Fullest(q.Limits); l.Near() {
-		return fmt.Sprintf("%s, %.0f%% full", q.State, 100*l.Part())
+		return fmt.Sprintf("%s, %.0f%% full", q.Shown, 100*l.Part())
 	}
-	return q.State
+	return q.Shown
 }
 
 func countColumn(name string, rank int, text func(uint64) string, of func(*view.TopQueue) uint64) column {

@@ -2,17 +2,18 @@ package top
 
 import (
 	"math"
-	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/admin/health"
 	"github.com/ferrymq/ferrymq/internal/admin/view"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 )
 
 // meter makes frames of samples. The zero value has seen no sample.
 type meter struct {
 	at     time.Time
-	before map[queueID]counters // nil after a failure: a rate over an outage would describe no moment
+	before map[queueID]*client.QueueInfo // nil after a failure: a rate over an outage would describe no moment
 }
 
 // queueID distinguishes a queue from an earlier one of the same name.
@@ -21,26 +22,17 @@ type queueID struct {
 	incarnation uint64
 }
 
-type counters struct {
-	published, delivered, acked, dead uint64
-	countsDeliveries                  bool // older nodes do not
-}
-
-func countersOf(q *client.QueueInfo) counters {
-	return counters{q.Published, q.Delivered, q.Acked, q.Dead, q.Delivered > 0 || q.Acked+q.Leased+q.Retrying == 0}
-}
-
-// ratesSince returns no rates if a counter has gone back, as after a restore or the recovery of a shard.
-func (c counters) ratesSince(before counters, took time.Duration) (r view.TopRates) {
-	if took <= 0 || c.published < before.published || c.acked < before.acked || c.dead < before.dead {
-		return r
+// ratesSince returns the rates of a queue that are known.
+func ratesSince(q, before *client.QueueInfo, took time.Duration) (shown view.TopRates) {
+	r, known := health.CountersOf(q).Since(health.CountersOf(before), took)
+	if !known {
+		return shown
 	}
-	rate := func(n uint64) *float64 { return new(rounded(float64(n) / took.Seconds())) }
-	r.Published, r.Acked, r.Dead = rate(c.published-before.published), rate(c.acked-before.acked), rate(c.dead-before.dead)
-	if c.countsDeliveries && before.countsDeliveries && c.delivered >= before.delivered {
-		r.Delivered = rate(c.delivered - before.delivered)
+	shown.Published, shown.Acked, shown.Dead = new(rounded(r[health.Published])), new(rounded(r[health.Acked])), new(rounded(r[health.Dead]))
+	if q.Delivered >= before.Delivered {
+		shown.Delivered = new(rounded(r[health.Delivered]))
 	}
-	return r
+	return shown
 }
 
 func rounded(rate float64) float64 { return math.Round(rate*1e4) / 1e4 }
@@ -50,16 +42,16 @@ func (m *meter) frame(now time.Time, s Sample, err error) view.Top {
 	f := view.Top{Time: now, Answered: err == nil, Nodes: append([]view.TopNode{}, s.Nodes...), Queues: []view.TopQueue{}, Problems: s.Problems}
 	if err != nil {
 		m.before = nil
-		f.Problems = []string{"The cluster does not answer: " + strings.NewReplacer("ferry: ", "", "\n", "; ").Replace(err.Error())}
+		f.Problems = []string{"The cluster does not answer: " + errtext.Line(err)}
 		return f
 	}
-	seen := make(map[queueID]counters, len(s.Queues))
+	seen := make(map[queueID]*client.QueueInfo, len(s.Queues))
 	for i := range s.Queues {
 		q := &s.Queues[i]
-		id, row := queueID{q.Name, q.Shard, q.Incarnation}, view.TopQueueOf(*q)
-		seen[id] = countersOf(q)
+		id, row := queueID{q.Name, q.Shard, q.Incarnation}, view.TopQueueOf(health.QueueOf(q, &s.Cluster))
+		seen[id] = q
 		if before, ok := m.before[id]; ok {
-			row.TopRates = seen[id].ratesSince(before, now.Sub(m.at))
+			row.TopRates = ratesSince(q, before, now.Sub(m.at))
 		}
 		holdsDeadLetters := q.DeadLetter == ""
 		if holdsDeadLetters && messages(&row) == 0 && activity(&row) == 0 && row.Consumers == 0 {

@@ -19,6 +19,7 @@ type Sample struct {
 	Queues   []client.QueueInfo
 	Nodes    []view.TopNode
 	Problems []string
+	Cluster  client.ClusterInfo
 }
 
 // Source reads a sample. It is not called concurrently.
@@ -52,7 +53,7 @@ func (c *Cluster) Read(ctx context.Context) (Sample, error) {
 	if err != nil {
 		return Sample{}, err
 	}
-	s := Sample{Nodes: nodesOf(info), Problems: problemsOf(info)}
+	s := Sample{Nodes: nodesOf(info), Problems: problemsOf(info), Cluster: info}
 	var missing []string
 	for q, err := range c.conn.Queues(ctx, c.Prefix, client.MissingShards(&missing)) {
 		if err != nil {
@@ -105,6 +106,8 @@ func problemsOf(info client.ClusterInfo) (problems []string) {
 			if h.Slowed != "" {
 				title := h.Title("queue " + name)
 				problems = append(problems, strings.ToUpper(title[:1])+title[1:]+". See `ferry cluster status`.")
+			} else if i == 0 && h.SNS {
+				problems = append(problems, "SNS topic "+name+" is held. See `ferry cluster status`.")
 			} else if i == 0 && !h.Topic {
 				problems = append(problems, "Queue "+name+" is held. See `ferry cluster status`.")
 			}

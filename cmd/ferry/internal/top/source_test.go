@@ -31,7 +31,7 @@ func serveSlowly(nc net.Conn, delay time.Duration, pages int) {
 		switch {
 		case f.Op == transport.OpHello:
 			send(transport.OpHelloOK, f.Stream, transport.HelloOK{Version: 1, Node: "n1", FrameMax: transport.FrameMax, HeartbeatMs: 2000,
-				Groups: []transport.GroupInfo{{Leader: "n1", Term: 1}}}.AppendTo(nil))
+				MachineVersion: api.VersionServed, Groups: []transport.GroupInfo{{Leader: "n1", Term: 1}}}.AppendTo(nil))
 		case f.Op == transport.OpPing:
 			send(transport.OpPong, f.Stream, nil)
 		case f.Op == transport.OpQuery && q.Decode(f.Payload) == nil:

@@ -66,11 +66,21 @@ func TestATableHasCountsRatesAndTotals(t *testing.T) {
 NAME        READY  LEASED  WAITING    BYTES  CONSUMERS  PUBLISHED/S  DELIVERED/S  ACKED/S  DEAD/S  STATE
 (total)         8       4        6  2.0 KiB          2          100          200      100     0.5
 orders          0       4        0      0 B          2          100          200      100     0.5  running
-orders.dlq      1       0        0      0 B          0          0.5            0        0       0  running
+orders.dlq      1       0        0      0 B          0          0.5            0        0       0  dead letters
 mail            7       0        6  2.0 KiB          0            0            0        0       0  paused, 100% full
 
 `, out.String())
 	})
+}
+
+func TestTheTableHasMoreStatesThanJSON(t *testing.T) {
+	parked, held := queue("parked", 0), queue("held", 0)
+	parked.GroupsParked, held.Paused = 1, true
+	s := sample(parked, held)
+	s.Cluster.Groups = []client.GroupInfo{{Held: []api.HeldQueue{{Name: "held"}}}}
+	f := new(meter).frame(time.Now(), s, nil)
+	require.Regexp(t, `(?s)parked .* groups parked\nheld .* publishers wait$`, strings.Join(table(f.Total, f.Queues, anyWidth, ""), "\n"))
+	require.Equal(t, []string{"running", "paused"}, []string{f.Queues[0].State, f.Queues[1].State})
 }
 
 func TestCountersThatRestartGiveNoRate(t *testing.T) {
@@ -81,20 +91,6 @@ func TestCountersThatRestartGiveNoRate(t *testing.T) {
 	require.Zero(t, all[0].Queues[0].TopRates, "the counters went back")
 	require.Equal(t, 10.0, *all[1].Queues[0].Published)
 	require.Zero(t, all[2].Queues[0].TopRates, "another queue has the name")
-}
-
-func TestDeliveriesOfAnOlderLeaderAreUnknown(t *testing.T) {
-	old := func(n uint64) Sample {
-		q := queue("q", n)
-		q.Delivered = 0
-		return sample(q)
-	}
-	all, err := frames(t, 2, script(old(10), old(20), sample(queue("q", 30))))
-	require.NoError(t, err)
-	for _, f := range all {
-		require.Nil(t, f.Total.Delivered)
-		require.Equal(t, 5.0, *f.Total.Acked)
-	}
 }
 
 func TestASlowAnswerDoesNotInflateRates(t *testing.T) {

@@ -14,14 +14,15 @@ import (
 // Limits of the acks that wait in a channel.
 const (
 	lateAckTime  = time.Second
-	lateAckBytes = 64 << 10 // of their messages, which the cluster still stores
+	lateAckBytes = 64 << 10 // of their messages, which the cluster still stores; a broadcast counts with its share
 )
 
 // lateAcks are the automatic acks that wait. The mutex of the deliverer guards them.
 type lateAcks struct {
-	list  []unacked
-	bytes int
-	timer *time.Timer // runs while the list is not empty
+	list   []unacked
+	bytes  int         // of their messages
+	stored int         // see lateAckBytes
+	timer  *time.Timer // runs while the list is not empty
 }
 
 // lateChannels are the channels of a connection in which acks wait.
@@ -53,8 +54,11 @@ func (d *deliverer) ackWritten() {
 	d.link.SentWithoutAcks.Add(u.bytes)
 	d.unwritten = dropFront(d.unwritten, 1)
 	late.list, late.bytes = append(late.list, u), late.bytes+u.bytes
+	if u.ackMayWait {
+		late.stored += client.Internal{}.ShareOf(u.delivery)
+	}
 	switch {
-	case !u.ackMayWait, d.stopped, late.bytes >= lateAckBytes, u.consumer.credit.isHalfUsed():
+	case !u.ackMayWait, d.stopped, late.stored >= lateAckBytes, u.consumer.credit.isHalfUsed(late.bytes):
 		d.sendLateAcks()
 	case late.timer == nil:
 		late.timer = time.AfterFunc(lateAckTime, d.flushAcks)

@@ -1,6 +1,7 @@
 package basic_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // subscribe replaces the queue of the program with an exclusive one, and consumes it without acks.
@@ -17,8 +19,7 @@ func (p *program) subscribe(settings client.QueueSettings) <-chan amqp.Delivery 
 	q, err := p.QueueDeclare("", false, true, true, false, nil)
 	p.must(err)
 	p.queue = q.Name
-	//lint:ignore SA1019 programs use it
-	p.must(p.node.Conn.UpdateQueue(p.t.Context(), p.queue, settings))
+	p.must(p.node.Conn.ChangeQueue(p.t.Context(), p.queue, client.QueueChange{Named: api.AllSettings, Settings: settings}))
 	return p.consume(p.queue, "subscriber", true)
 }
 
@@ -76,6 +77,23 @@ func TestAutomaticAcks(t *testing.T) {
 				p.expect(in, "a")
 			})
 			p.eventually("all are acked", func() bool { q := p.info(); return q.Acked == q.Published })
+		},
+		"a large broadcast counts with its share, so its acks wait too": func(t *testing.T, p *program) {
+			both := []*program{p, p.other()}
+			var all []<-chan amqp.Delivery
+			for _, x := range both {
+				all = append(all, x.subscribe(client.QueueSettings{}))
+				p.must(x.QueueBind(x.queue, "", "amq.fanout", false, nil))
+			}
+			body, began := bytes.Repeat([]byte("a"), 100<<10), time.Now()
+			p.must(p.Publish("amq.fanout", "", false, false, amqp.Publishing{Body: body}))
+			for i, x := range both {
+				require.True(t, bytes.Equal(body, amqptest.Receive(t, all[i]).Body))
+				p.must(x.Flow(true))                                  // the writer has noted the message before it sends this answer
+				p.must(p.node.Conn.ResumeQueue(t.Context(), x.queue)) // its entry would follow an ack
+				require.True(t, x.info().Leased == 1 || time.Since(began) >= time.Second)
+			}
+			p.eventually("it is acked", func() bool { return p.info().Acked == 1 })
 		},
 		"a burst beyond the credit arrives": func(t *testing.T, p *program) {
 			in, letters := p.subscribe(client.QueueSettings{}), strings.Repeat("abcde", 200)

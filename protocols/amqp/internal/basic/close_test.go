@@ -171,28 +171,17 @@ func (p *program) setPolicy(definition string) {
 		access.Policy{Vhost: "/", Name: p.queue, Pattern: "^" + p.queue + "$", Definition: []byte(definition)}))
 }
 
-func TestACloseIsAFailureInEveryQueueUntilTheVersionIsRaised(t *testing.T) {
+func TestACloseOnlyReturnsTheJobOfASecondQueue(t *testing.T) {
 	t.Parallel()
-	p := connect(t, amqptest.Start(t, "--machine-version", "7"), "q", amqp.Config{})
+	p := connect(t, amqptest.Start(t), "q", amqp.Config{})
 	p.declare(p.queue, nil)
-	p.prefetch("ab")
+	second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
+	second.setPolicy(`{"retry":"fixed","retry-base":"5m"}`)
+	second.send("x")
+	p.prefetch("a")
+	p.expect(p.consume(second.queue, "second", false), "x")
+	p.must(p.Ack(1, false))
 	p.reopen()
-	require.Equal(t, []int{1, 0}, p.failures())
-}
-
-func TestACloseOnlyReturnsTheJobOfASecondQueueUntilTheVersionIsRaised(t *testing.T) {
-	t.Parallel()
-	for version, waiting := range map[string]uint64{"7": 0, "8": 0, "9": 1} {
-		p := connect(t, amqptest.Start(t, "--machine-version", version), "q", amqp.Config{})
-		p.declare(p.queue, nil)
-		second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
-		second.setPolicy(`{"retry":"fixed","retry-base":"5m"}`)
-		second.send("x")
-		p.prefetch("a")
-		p.expect(p.consume(second.queue, "second", false), "x")
-		p.must(p.Ack(1, false))
-		p.reopen()
-		q := second.info()
-		require.Equal(t, []uint64{1 - waiting, waiting, 0}, []uint64{q.Ready, q.Retrying, q.Dead}, "version %s", version)
-	}
+	q := second.info()
+	require.Equal(t, []uint64{1, 0, 0}, []uint64{q.Ready, q.Retrying, q.Dead})
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -99,6 +100,9 @@ func (p *creditPool) give(n int) {
 // allowance is how much a consumer may hold.
 type allowance struct{ messages, bytes int }
 
+// credit returns the messages as the client takes them.
+func (a allowance) credit() int { return cmp.Or(a.messages, client.NoCredit) }
+
 // credit decides the allowance of a consumer, and sends it to the cluster. Each change is a log entry, so the
 // allowance changes in large steps, and only one change is under way at a time.
 type credit struct {
@@ -109,10 +113,12 @@ type credit struct {
 	mu        sync.Mutex
 	set       func(allowance) error // nil before start and after end
 	ended     bool
-	window    int // bytes
-	pauses    int // calls of pause without their resume
-	grown     int // messages of reserved for which the account has memory
-	limit     int // the prefetch; 0: none
+	window    int  // bytes
+	pauses    int  // calls of pause without their resume
+	grown     int  // messages of reserved for which the account has memory
+	limit     int  // the prefetch; 0: none
+	isShut    bool // a link asks for no message
+	repeats   bool // the allowance must be sent, also if the cluster has it
 	wanted    allowance
 	granted   allowance     // the allowance in the cluster
 	reserved  int           // messages from the pool, at least those of wanted and granted
@@ -182,6 +188,30 @@ func (c *credit) setLimit(limit int) <-chan struct{} {
 	return nil
 }
 
+// shut lets the consumer of a link start without credit.
+func (c *credit) shut() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.isShut = true
+	c.granted = c.next()
+}
+
+// ask is setLimit for a link. 0 is no credit at all, and a higher limit takes effect before it is used. With repeat,
+// the cluster gets the allowance even if it has not changed. ask returns a channel that is closed when the cluster
+// has it, or nil.
+func (c *credit) ask(limit int, repeat bool) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit, c.isShut, c.repeats = max(limit, 1), limit == 0, c.repeats || repeat
+	if limit > c.wanted.messages && !c.ended {
+		c.grow(c.pool.take(min(limit, leastCredit)-c.reserved, shareWithPrefetch), quartersUnused)
+		c.grow(c.pool.take(limit-c.reserved, shareWithoutPrefetch), quartersUnused)
+		c.wanted.messages = min(limit, c.reserved)
+	}
+	c.plan()
+	return c.changing
+}
+
 // pause lowers the credit to one message until resume, and waits for the cluster. All earlier deliveries have
 // arrived then. The window stays small afterwards.
 func (c *credit) pause(ctx context.Context) {
@@ -205,7 +235,10 @@ func (c *credit) resume() {
 
 // next returns the allowance that the cluster should have. The mutex is held.
 func (c *credit) next() allowance {
-	if c.pauses > 0 {
+	switch {
+	case c.isShut:
+		return allowance{0, c.wanted.bytes}
+	case c.pauses > 0:
 		return allowance{1, c.window}
 	}
 	return c.wanted
@@ -219,11 +252,12 @@ func (c *credit) received(n int) {
 	c.plan()
 }
 
-// isHalfUsed reports whether the consumer holds at least half of the messages that it may.
-func (c *credit) isHalfUsed() bool {
+// isHalfUsed reports whether the consumer holds at least half of the messages that it may, or if so many
+// bytes are half of its window.
+func (c *credit) isHalfUsed(bytes int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return 2*c.leased >= c.granted.messages
+	return 2*c.leased >= c.granted.messages || 2*bytes >= c.window
 }
 
 func (c *credit) settled() {
@@ -359,7 +393,7 @@ func (c *credit) change() {
 	if c.changing != nil || !c.differs() {
 		return
 	}
-	c.changing = make(chan struct{})
+	c.changing, c.repeats = make(chan struct{}), false
 	go func(set func(allowance) error, next allowance) {
 		for more := true; more; {
 			next, more = c.changed(next, set(next))
@@ -367,7 +401,9 @@ func (c *credit) change() {
 	}(c.set, c.next())
 }
 
-func (c *credit) differs() bool { return c.next() != c.granted && c.set != nil && !c.refused }
+func (c *credit) differs() bool {
+	return (c.next() != c.granted || c.repeats) && c.set != nil && !c.refused
+}
 
 // changed takes the result of a change, and returns the next one.
 func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
@@ -379,6 +415,7 @@ func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
 	c.giveBack()
 	c.plan()
 	if c.differs() {
+		c.repeats = false
 		return c.next(), true
 	}
 	close(c.changing)

@@ -34,6 +34,7 @@ type deliverer struct {
 	turns     []*consumer // that have messages held back, or have handed them back; the next one first
 	handBack  handBack
 	late      lateAcks
+	demand    demand
 	method    frame.BasicDeliver
 
 	// See timeout.go.
@@ -64,6 +65,7 @@ func (d *deliverer) receive(c *consumer, list []*client.Delivery) {
 		d.offer(c)
 	}
 	d.planShedding(c)
+	d.planSurplus()
 }
 
 // start sends the messages of a consumer from now on. Its consume-ok has been sent.
@@ -71,6 +73,9 @@ func (d *deliverer) start(c *consumer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c.state = running
+	if d.demand.receiver != nil {
+		d.demand.consumer = c
+	}
 	d.offer(c)
 }
 
@@ -105,7 +110,7 @@ func (d *deliverer) setPrefetch(n int, global bool) {
 
 // sharesPrefetch reports whether the prefetch of the channel limits a consumer. The mutex is held.
 func (d *deliverer) sharesPrefetch(c *consumer) bool {
-	return !c.noAck && (d.global || d.prefetch == 0 || c.getsTasks)
+	return !c.noAck && d.demand.receiver == nil && (d.global || d.prefetch == 0 || c.getsTasks)
 }
 
 // offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
@@ -115,6 +120,8 @@ func (d *deliverer) offer(c *consumer) {
 	}
 	switch {
 	case len(c.heldBack) == 0:
+	case d.demand.receiver != nil:
+		d.sendOrWait(c, min(len(c.heldBack), d.demand.receiver.Credit()))
 	case !d.sharesPrefetch(c):
 		d.sendOrWait(c, len(c.heldBack))
 	default:
@@ -160,10 +167,12 @@ func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
 		return true // it is offered again with its next delivery
 	}
 	d.send(c, fitting)
-	if waits = fitting < n && !d.stopped; waits {
+	if waits = fitting < n && !d.stopped; waits && !c.waitsForRoom {
+		c.waitsForRoom = true
 		d.link.Socket.WhenRoom(func() {
 			d.mu.Lock()
 			defer d.mu.Unlock()
+			c.waitsForRoom = false
 			d.offer(c)
 		})
 	}
@@ -179,10 +188,15 @@ func (d *deliverer) send(c *consumer, n int) {
 		var written func()
 		if c.noAck {
 			written, u.ackMayWait = d.ackNext, c.acksLate && !isAwaited(u.delivery)
-		} else if sum := bytes; sent == n-1 {
+		} else if sum := bytes; sent == n-1 && d.demand.receiver == nil {
 			written = func() { c.credit.addWritten(sum) }
 		}
-		if d.stopped = !d.sendDelivery(&u, written); !d.stopped {
+		if d.demand.receiver == nil {
+			d.stopped = !d.sendDelivery(&u, written)
+		} else if !d.sendOverLink(&u) {
+			break
+		}
+		if !d.stopped {
 			d.keep(u, c.noAck)
 			sent++
 		}

@@ -1,5 +1,5 @@
 // Package basic serves the classes basic, confirm and tx of an AMQP channel. It translates them to
-// calls of the connection's client.Conn, and has no rule of a queue.
+// calls of the connection's client.Conn, and has no rule of a queue. A link of AMQP 1.0 is a channel too.
 //
 // # Where to start reading
 //
@@ -16,6 +16,9 @@
 //   - close.go returns the messages of a channel that ends, and decides which of them count a failure.
 //   - timeout.go closes the channel when a message stays unacked for too long.
 //   - tx.go is the transaction.
+//   - link.go has the credit and the outcomes of a link.
+//   - source.go finds the queue that a method names, and limituse.go tells the operator of full consumers.
+//     pending.go and lists.go are helpers.
 //
 // # Order
 //

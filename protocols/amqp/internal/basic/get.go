@@ -174,7 +174,7 @@ func (l *takenLeases) send() {
 	ctx := context.WithoutCancel(l.link.Context) // a closing connection still settles; the end of its client ends the call
 	for list, jobs := l.next(); len(list) > 0; list, jobs = l.next() {
 		for part := range slices.Chunk(list, api.MaxItems) {
-			errs, _ := l.link.Client.SettleAndNotify(ctx, l.unsent.done, part...)
+			errs, _ := l.link.Client.Internal().SettleAndNotify(ctx, l.unsent.done, part...)
 			for _, err := range errs {
 				l.check(err)
 			}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ferrymq/ferrymq/internal/admin/limit"
+	"github.com/ferrymq/ferrymq/internal/limit"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -1,6 +1,7 @@
 package basic_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,14 +62,22 @@ func TestPublish(t *testing.T) {
 				require.Equal(t, amqp.Table{"CC": []any{open.queue, int32(1), p.queue}}, d.Headers)
 			}
 		},
+		"a key of CC or BCC that no binding can have is skipped, and does not count": func(t *testing.T, p *program) {
+			last, long := p.withQueue(".last", nil), strings.Repeat("k", 256)
+			copies := append(slices.Repeat([]any{"k"}, 997), long, "", long)
+			p.publish(amqp.Publishing{Headers: amqp.Table{"CC": copies, "BCC": []any{long, last.queue, long}}})
+			require.Equal(t, 1, p.ready())
+			require.Equal(t, amqp.Table{"CC": copies}, last.get().Headers)
+		},
 		"wrong properties close the channel": func(t *testing.T, p *program) {
+			keys := slices.Repeat([]any{"k"}, 1000)
 			for part, m := range map[string]amqp.Publishing{
 				"invalid expiration 'soon': no_integer": {Expiration: "soon"},
 				"value_negative":                        {Expiration: "-1"},
 				"value_too_large":                       {Expiration: strings.Repeat("9", 30)},
 				"user_id property set to 'bob'":         {UserId: "bob"},
 				"'CC' must be an array":                 {Headers: amqp.Table{"CC": "a"}},
-				"routing keys of 255 bytes":             {Headers: amqp.Table{"BCC": []any{strings.Repeat("k", 256)}}},
+				"at most 1000 routing keys":             {Headers: amqp.Table{"CC": keys[:1], "BCC": keys[1:]}},
 				"fast reply consumer does not exist":    {ReplyTo: "amq.rabbitmq.reply-to"},
 			} {
 				other := p.other()

@@ -20,7 +20,8 @@ const publicationBytes = 128
 // answer independently.
 type publisher struct {
 	link       *channel.Link
-	stored     func(count uint64) // gets the number of the first publishes that are done without a failure
+	stored     func(count uint64)             // gets the number of the first publishes that are done without a failure
+	outcomes   func(count int, outcome error) // of a link, in place of confirms: see NewPublishingLink
 	unanswered *pending
 	count      uint64 // of publishes; only the channel's calls use it
 
@@ -42,7 +43,7 @@ type publication struct {
 	bytes     int // of the connection's Inflow
 	mandatory bool
 	answered  bool
-	refused   bool // by a full queue
+	refusal   error // client.ErrRefused for a full queue; a link also gets the others
 	failure   error
 }
 
@@ -119,8 +120,9 @@ func (p *publisher) publish(route *client.Route, mandatory bool) error {
 	p.link.Inflow.Add(m.bytes, 0)
 	if err := p.link.Client.RouteAsync(p.link.Context, *route, m.done); err != nil {
 		failure := p.errorOf(m, err)
-		p.answer(m, err)
-		return failure
+		if p.answer(m, err); p.outcomes == nil { // a link gets it in its turn
+			return failure
+		}
 	}
 	return nil
 }
@@ -148,12 +150,18 @@ func (p *publisher) answer(m *publication, err error) {
 	m.answered = true
 	switch {
 	case err == nil:
+	case errors.Is(err, client.ErrUnroutable) && p.outcomes != nil:
+		m.refusal = client.ErrUnroutable
 	case errors.Is(err, client.ErrUnroutable):
 		if m.mandatory && p.failure == nil {
 			m.sendBack(p.link)
 		}
 	case errors.Is(err, client.ErrRefused):
-		m.refused = true
+		if m.refusal = client.ErrRefused; p.outcomes != nil { // a link names the cause
+			m.refusal = err
+		}
+	case p.outcomes != nil && !channel.ErrorOf(p.errorOf(m, err)).Hard():
+		m.refusal = p.errorOf(m, err)
 	default:
 		m.failure = p.errorOf(m, err)
 	}
@@ -198,7 +206,7 @@ func (p *publisher) report() {
 		n++
 	}
 	if n > 0 {
-		if p.confirms {
+		if p.confirms || p.outcomes != nil {
 			p.confirm(p.open[:n])
 		}
 		for _, m := range p.open[:n] {
@@ -218,13 +226,16 @@ func (p *publisher) report() {
 func (p *publisher) confirm(list []*publication) {
 	first := 0
 	for i, m := range list {
-		if i+1 < len(list) && list[i+1].refused == m.refused {
+		if i+1 < len(list) && list[i+1].refusal == m.refusal {
 			continue
 		}
 		tag := p.reported - p.untagged + uint64(i) + 1
-		if m.refused {
+		switch {
+		case p.outcomes != nil:
+			p.outcomes(i+1-first, m.refusal)
+		case m.refusal != nil:
 			p.link.Send(&frame.BasicNack{DeliveryTag: tag, Multiple: i > first})
-		} else {
+		default:
 			p.link.Send(&frame.BasicAck{DeliveryTag: tag, Multiple: i > first})
 		}
 		first = i + 1

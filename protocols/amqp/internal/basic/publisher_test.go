@@ -22,7 +22,7 @@ import (
 type sentFrames struct{ list []string }
 
 func (s *sentFrames) link() *channel.Link {
-	return &channel.Link{Connection: &channel.Connection{Vhost: vhost.Default, Inflow: channel.NewInflow(channel.Accounts{Small: budget.Unlimited()}, nil)}, Sender: s}
+	return &channel.Link{Connection: &channel.Connection{Vhost: vhost.Default, Inflow: channel.NewInflow(channel.Accounts{Small: budget.Unlimited()}, nil)}, Sender: s, Closer: s}
 }
 
 func (s *sentFrames) Send(methods ...frame.Method) {

@@ -30,6 +30,7 @@ const (
 const (
 	rejectText  = "rejected by an AMQP consumer"
 	requeueText = "requeued by an AMQP consumer"
+	releaseText = "released by an AMQP consumer"
 	closeText   = "its AMQP consumer closed the channel before its first ack"
 )
 
@@ -102,7 +103,7 @@ func (a action) addTo(tx *client.Tx, u *unacked) {
 // client batches them.
 type settler struct {
 	link      *channel.Link
-	jobs      jobTable
+	jobs      *jobTable
 	taken     *takenLeases
 	requested *pending // settles that the client has sent, and all of gets
 	automatic *pending // the others; those of a consumer without acks may never come to rest
@@ -119,9 +120,9 @@ type waitingSettle struct {
 	after  uint64 // number of publishes that must be done first
 }
 
-func newSettler(link *channel.Link) *settler {
-	s := &settler{link: link, requested: newPending(), automatic: newPending()}
-	s.taken = &takenLeases{link: link, jobs: &s.jobs, unanswered: s.requested, unsent: newPending(), check: s.check}
+func newSettler(link *channel.Link, jobs *jobTable) *settler {
+	s := &settler{link: link, jobs: jobs, requested: newPending(), automatic: newPending()}
+	s.taken = &takenLeases{link: link, jobs: jobs, unanswered: s.requested, unsent: newPending(), check: s.check}
 	return s
 }
 

@@ -72,7 +72,7 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 			}
 		}
 		b, socket := budget.New(budget.Options{}), &slowSocket{t: t, bodies: make(chan string, 2*count)}
-		link := &channel.Link{Sender: socket, Connection: &channel.Connection{
+		link := &channel.Link{Sender: socket, Closer: socket, Connection: &channel.Connection{
 			Context: ctx, Flushing: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, budget.Client{}), Socket: socket,
 			Blocked: func() bool { return false },
 		}}

@@ -151,14 +151,3 @@ func TestAHungJobComesBack(t *testing.T) {
 		})
 	}
 }
-
-func TestNoConsumerTimesOutDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	p := connect(t, amqptest.Start(t, "--machine-version", "5"), "q", amqp.Config{})
-	p.declare(p.queue, amqp.Table{timeoutArgument: 1})
-	p.send("a")
-	leased := p.expect(p.consumeWithTimeout(1), "a")
-	time.Sleep(2 * time.Second)
-	p.must(leased.Ack(false))
-	require.Zero(t, p.ready())
-}

@@ -133,8 +133,8 @@ func TestConsumerTimeoutsOnAFakeClock(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := &timedChannel{t: t, timeout: time.Minute}
 				link := c.sentFrames.link()
-				link.Sender, link.Blocked = c, c.isBlocked
-				c.deliverer = newDeliverer(link, c, newSettler(link), nil)
+				link.Sender, link.Closer, link.Blocked = c, c, c.isBlocked
+				c.deliverer = newDeliverer(link, c, newSettler(link, new(jobTable)), nil)
 				defer c.stop()
 				test(t, c)
 			})

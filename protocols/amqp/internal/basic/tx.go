@@ -34,8 +34,9 @@ type txPublish struct {
 
 func (t *transaction) publish(route *client.Route, mandatory bool) error {
 	bytes := len(route.Message.Body) + route.Message.Envelope.Size()
-	if t.bytes += bytes; t.bytes > api.MaxMessageBytes && len(t.publishes) > 0 {
-		return frame.Errorf(frame.PreconditionFailed, "a transaction with several messages may have %d bytes: commit more often", api.MaxMessageBytes)
+	t.bytes += bytes
+	if most := max(t.link.MessageMax, api.MaxOperationBytes); t.bytes > most && len(t.publishes) > 0 {
+		return frame.Errorf(frame.PreconditionFailed, "a transaction with several messages may have %d bytes: commit more often, or raise --message-max", most)
 	}
 	if mandatory && !channel.IsLarge(len(route.Message.Body)) {
 		bytes *= 2 // with the copy for basic.return
@@ -90,13 +91,10 @@ func (t *transaction) commit(ctx context.Context) error {
 	t.budgeted = 0
 	t.deliverer.setUncommitted(nil)
 	lowerCredit(ctx, t.settles)
-	for _, part := range t.full {
-		if _, err := part.Commit(ctx); err != nil {
-			return err
-		}
-		t.settled(api.MaxItems)
+	if len(t.publishes) == 0 {
+		return t.commitSettles(ctx)
 	}
-	result, err := t.open().Commit(ctx)
+	result, err := t.tx.Commit(ctx)
 	if err != nil {
 		return t.errorOf(err)
 	}
@@ -106,6 +104,22 @@ func (t *transaction) commit(ctx context.Context) error {
 		}
 	}
 	t.settled(len(t.settles))
+	t.reset()
+	return nil
+}
+
+// commitSettles commits a transaction without publishes. An error of the channel would say that nothing was
+// committed, so a failure after the first part closes the connection.
+func (t *transaction) commitSettles(ctx context.Context) error {
+	for i, part := range append(t.full, t.open()) {
+		switch err := t.link.Client.Internal().CommitSettles(ctx, part); {
+		case err != nil && i > 0:
+			return frame.Errorf(frame.ConnectionForced, "the transaction was partly committed, and its other messages are delivered again: %v", err)
+		case err != nil:
+			return err
+		}
+		t.settled(min(len(t.settles), api.MaxItems))
+	}
 	t.reset()
 	return nil
 }

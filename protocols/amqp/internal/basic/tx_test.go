@@ -108,8 +108,8 @@ func TestTransaction(t *testing.T) {
 		"a transaction is refused as soon as it is too large": func(t *testing.T, p *program) {
 			large := p.other()
 			large.must(large.Tx())
-			large.publish(amqp.Publishing{Body: make([]byte, 600<<10)})
-			large.publish(amqp.Publishing{Body: make([]byte, 600<<10)})
+			large.publish(amqp.Publishing{Body: make([]byte, 9<<20)})
+			large.publish(amqp.Publishing{Body: make([]byte, 9<<20)})
 			large.expectClose(amqp.PreconditionFailed, "bytes: commit more often")
 			p.must(p.Tx())
 			for range api.MaxItems + 1 {
@@ -162,5 +162,81 @@ func TestTransaction(t *testing.T) {
 			p.must(p.Tx())
 			amqptest.RequireError(t, p.Confirm(false), amqp.PreconditionFailed, "from tx to confirm")
 		},
+	}.run(t)
+}
+
+func TestATransactionWithMessagesOfADeletedQueue(t *testing.T) {
+	// hold returns another queue, and leaves n messages of p's queue unacked, and then four of the other queue.
+	hold := func(p *program, n int) (other *program) {
+		other = p.withQueue(".other", nil)
+		p.send(strings.Repeat("a", n))
+		p.must(p.Tx())
+		p.expect(p.consume(p.queue, "", false), strings.Repeat("a", n))
+		other.send("bc")
+		for range 2 {
+			_, _, err := p.Get(other.queue, false)
+			p.must(err)
+		}
+		other.send("de")
+		p.expect(p.consume(other.queue, "", false), "de")
+		return other
+	}
+	remove := func(p *program) {
+		_, err := p.QueueDelete(p.queue, false, false, false)
+		p.must(err)
+	}
+	settlesAll := func(n int) func(*testing.T, *program) {
+		return func(t *testing.T, p *program) {
+			remove(hold(p, n))
+			p.must(p.Ack(0, true))
+			p.must(p.TxCommit())
+			require.EqualValues(t, n, p.info().Acked)
+		}
+	}
+	tests{
+		"settles the others":          settlesAll(2),
+		"settles the others in parts": settlesAll(api.MaxItems + 1),
+		"has nothing else to settle":  settlesAll(0),
+		"settles those of a new queue with its name": func(t *testing.T, p *program) {
+			other := hold(p, 1)
+			remove(other)
+			other.declare(other.queue, nil)
+			other.send("f")
+			_, _, err := p.Get(other.queue, false)
+			p.must(err)
+			p.must(p.Ack(0, true))
+			p.must(p.TxCommit())
+			require.EqualValues(t, []uint64{1, 1}, []uint64{p.info().Acked, other.info().Acked})
+		},
+		"fails as a whole if it publishes": func(t *testing.T, p *program) {
+			remove(hold(p, 2))
+			p.must(p.Ack(0, true))
+			p.publish(amqp.Publishing{Body: []byte("result")})
+			amqptest.RequireError(t, p.TxCommit(), amqp.PreconditionFailed, "lease lost")
+			require.Equal(t, "aa", p.other().drain(p.queue))
+		},
+	}.run(t)
+}
+
+func TestACommitThatFailsAfterItsFirstPartClosesTheConnection(t *testing.T) {
+	failsAfter := func(n, code int, text string) func(*testing.T, *program) {
+		return func(t *testing.T, p *program) {
+			other := p.withQueue(".other", nil)
+			p.send(strings.Repeat("a", n))
+			other.send("b")
+			p.must(p.Tx())
+			p.expect(p.consume(p.queue, "", false), strings.Repeat("a", n))
+			_, _, err := p.Get(other.queue, false)
+			p.must(err)
+			_, err = p.node.Conn.Internal().PurgeQueueAndTaken(t.Context(), other.queue)
+			p.must(err)
+			p.must(p.Ack(0, true))
+			amqptest.RequireError(t, p.TxCommit(), code, text)
+			require.Equal(t, code == amqp.ConnectionForced, p.conn.IsClosed())
+		}
+	}
+	tests{
+		"first part":  failsAfter(1, amqp.PreconditionFailed, "lease lost"),
+		"second part": failsAfter(api.MaxItems, amqp.ConnectionForced, "partly committed"),
 	}.run(t)
 }

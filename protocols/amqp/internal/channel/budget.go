@@ -81,9 +81,10 @@ func NewInflow(a Accounts, wait func(a *budget.Account, bytes int) bool) *Inflow
 	return &Inflow{accounts: a, account: a.Small, wait: wait}
 }
 
-// Reserve waits for the memory of a message, and counts it as unfinished.
-func (f *Inflow) Reserve(bytes int) error {
-	account, missing, err := f.reserveTaken(bytes)
+// Reserve waits for the memory of a message, and counts it as unfinished. uncommitted is the size of the earlier
+// messages of its transaction, with which it counts as one message.
+func (f *Inflow) Reserve(bytes, uncommitted int) error {
+	account, missing, err := f.reserveTaken(bytes, IsLarge(uncommitted+bytes))
 	if missing == 0 {
 		return err
 	}
@@ -104,11 +105,11 @@ func (f *Inflow) Reserve(bytes int) error {
 }
 
 // reserveTaken uses bytes that the account has already, or returns how many an account must take.
-func (f *Inflow) reserveTaken(bytes int) (account *budget.Account, missing int, _ error) {
+func (f *Inflow) reserveTaken(bytes int, isLarge bool) (account *budget.Account, missing int, _ error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	account, most := f.accounts.Small, UnfinishedMax
-	if large := f.accounts.Large; IsLarge(bytes) || (f.account == large && (IsLarge(f.used) || f.unfinished > 0)) {
+	if large := f.accounts.Large; isLarge || (f.account == large && (IsLarge(f.used) || f.unfinished > 0)) {
 		account, most = large, int(min(max(large.Pool().Limit(), largeUnfinishedMin), largeUnfinishedMax))
 	}
 	if f.unfinished+bytes > most {

@@ -3,10 +3,10 @@ package channel
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/text/errtext"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
 
@@ -52,7 +52,7 @@ func codeOf(err error) uint16 {
 	return frame.InternalError
 }
 
-func textOf(err error) string { return strings.TrimPrefix(err.Error(), "ferry: ") }
+func textOf(err error) string { return errtext.Plain(err.Error()) }
 
 // ErrorAbout is like ErrorOf, but has RabbitMQ's words for a missing name or right. kind is "queue" or
 // "exchange", and name is the name that the client used. It returns nil for nil.
@@ -65,8 +65,8 @@ func (c *Connection) ErrorAbout(err error, kind, name string) error {
 	case codeOf(err) == frame.AccessRefused:
 		return frame.Errorf(frame.AccessRefused, "access to %s '%s' in vhost '%s' refused for user '%s': %s", kind, name, c.Vhost, c.User, detailOf(err))
 	case errors.Is(err, client.ErrLocked):
-		return frame.Errorf(frame.ResourceLocked, "cannot obtain exclusive access to locked %s '%s' in vhost '%s': "+
-			"another connection has declared it, or the exclusive property does not match", kind, name, c.Vhost)
+		return frame.Errorf(frame.ResourceLocked, "cannot obtain exclusive access to locked %s '%s' in vhost '%s'. "+ // Java looks for both sentences
+			"It could be originally declared on another connection or the exclusive property value does not match that of the original declaration.", kind, name, c.Vhost)
 	}
 	return ErrorOf(err)
 }

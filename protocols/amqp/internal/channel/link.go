@@ -36,6 +36,8 @@ type Connection struct {
 	User, Login string
 	// Rules returns the rights of all users. It may wait for an entry that is being applied.
 	Rules func() *access.Rules
+	// QueueType is the node's default for the virtual hosts that have none.
+	QueueType string
 	// Product is the client's library, such as "py-amqp".
 	Product string
 	// CancelNotify reports whether the client understands a basic.cancel from the server.
@@ -84,10 +86,11 @@ type Socket interface {
 	WhenRoom(resume func())
 }
 
-// Link is one channel of a connection.
+// Link is one channel of AMQP 0-9-1, or one link of AMQP 1.0.
 type Link struct {
 	*Connection
-	Sender
+	Sender // nil for AMQP 1.0
+	Closer
 }
 
 // Sender sends the frames of one channel, in the order of the calls. Any goroutine may call it, also
@@ -100,10 +103,14 @@ type Sender interface {
 	// order of sending, and never if that fails. It must not block, and may send.
 	// leased is nil, or the ID of a message that stays leased until then, so that its body can be loaded again.
 	SendContent(m frame.Method, properties, body []byte, leased *client.MessageID, written func()) bool
+}
+
+// Closer closes a channel or link. Like Sender, it never blocks and never calls back.
+type Closer interface {
 	// Fail closes the channel, or the connection if ErrorOf(err) is hard. cause is the method that has
 	// failed, or 0. A handler returns its error instead. Only the first failure counts.
 	Fail(err error, cause frame.ID)
-	// TimeOut closes the channel because a message has exceeded its consumer timeout. consumerTag is "" for a
+	// TimeOut closes the channel, or pauses the link, because a message has exceeded its consumer timeout. consumerTag is "" for a
 	// get. It writes to the log, so its caller must hold no lock.
 	TimeOut(queue, consumerTag string, limit time.Duration)
 }

@@ -24,7 +24,7 @@ func (c *Channel) bind(ctx context.Context, r request) error {
 	if c.lastIsOwn && r.kind == declaration.KindQueue && (r.destination == "" || r.destination == c.lastQueue) {
 		return c.changeBinding(ctx, r, c.link.Client.Bind)
 	}
-	return c.changeBinding(ctx, r, c.link.Client.Rebind)
+	return c.changeBinding(ctx, r, c.link.Client.Internal().Rebind)
 }
 
 func (c *Channel) unbind(ctx context.Context, r request) error {

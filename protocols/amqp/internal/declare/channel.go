@@ -22,6 +22,7 @@ type Channel struct {
 	link      *channel.Link
 	shared    *Shared
 	lastQueue string
+	created   bool // by the last declaration of a queue
 	lastIsOwn bool // lastQueue is new or exclusive, so each of its bindings needs a log entry
 }
 
@@ -32,6 +33,9 @@ func NewChannel(link *channel.Link, shared *Shared) *Channel {
 
 // LastQueue returns the queue that the channel has declared last, or "". It is what an empty name means.
 func (c *Channel) LastQueue() string { return c.lastQueue }
+
+// Created reports whether the last declaration of a queue has created it.
+func (c *Channel) Created() bool { return c.created }
 
 // SetLastQueue replaces that queue, for a caller that skips or reorders repeated declarations.
 func (c *Channel) SetLastQueue(name string) {
@@ -95,7 +99,8 @@ func (c *Channel) resource(kind declaration.Kind, name string) declaration.Resou
 }
 
 func (c *Channel) declarer() declaration.Declarer {
-	return declaration.Declarer{Conn: c.link.Client, User: c.user(), Policies: func() *access.Extras { return c.link.Rules().Extras() }}
+	return declaration.Declarer{Conn: c.link.Client, User: c.user(), QueueType: c.link.QueueType,
+		Policies: func() *access.Extras { return c.link.Rules().Extras() }}
 }
 
 // errorAbout returns the reply for an error of the client or of a declaration, or nil for nil.

@@ -1,7 +1,6 @@
 package declare_test
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -168,21 +167,18 @@ func TestTheArgumentForDeduplicationMakesOnlyANewQueueUnique(t *testing.T) {
 
 func TestAnUpgradeMakesNoQueueUnique(t *testing.T) {
 	t.Parallel()
-	old, upgraded, fresh := amqptest.Start(t, "--machine-version", "5"), amqptest.Start(t), amqptest.Start(t)
-	applyFile(t, old, dedupFile)
-	run(t, old.Channel(), queue("declared", durable, deduplication, true))
-	for key := range strings.SplitSeq(`"fair":true "unique":true "unique-replace":true "dedup-window":"1m","dedup-capacity":9`, " ") {
-		assert.ErrorIs(t, declaration.SetPolicy(t.Context(), old.Conn, policyFor("", fmt.Sprintf("{%s}", key))), client.ErrUnsupported)
-	}
-	applyFile(t, upgraded, exported(t, old))
-	run(t, upgraded.Channel(), queue("declared", durable, deduplication, true))
-	assert.Empty(t, applyFile(t, upgraded, dedupFile))
-	setPolicy(t, upgraded.Conn, "", `{"max-length":9}`)
-	for _, name := range []string{"q", "declared"} {
-		assert.False(t, infoOf(t, upgraded, name).Rules.Unique, name)
-		assert.Equal(t, []string{deduplication}, shown(t, upgraded, name).WithoutEffect, name)
+	restored := upgraded(t, "dedup-5.backup")
+	for _, n := range []*amqptest.Node{restored, copyOf(t, restored)} {
+		run(t, n.Channel(), queue("declared", durable, deduplication, true))
+		assert.Empty(t, applyFile(t, n, dedupFile))
+		setPolicy(t, n.Conn, "", `{"max-length":9}`)
+		for _, name := range []string{"q", "declared"} {
+			assert.False(t, infoOf(t, n, name).Rules.Unique, name)
+			assert.Equal(t, []string{deduplication}, shown(t, n, name).WithoutEffect, name)
+		}
 	}
 
+	fresh := amqptest.Start(t)
 	applyFile(t, fresh, dedupFile)
 	assert.Empty(t, applyFile(t, fresh, dedupFile))
 	assert.True(t, infoOf(t, fresh, "q").Rules.Unique)

@@ -2,6 +2,7 @@ package declare_test
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 )
 
@@ -31,6 +33,26 @@ func exported(t *testing.T, n *amqptest.Node) string {
 	var text strings.Builder
 	require.NoError(t, definitions.Write(&text, d))
 	return text.String()
+}
+
+// upgraded returns a node with the data of an old backup in testdata, at the current machine version.
+func upgraded(t *testing.T, backup string) *amqptest.Node {
+	t.Helper()
+	n := amqptest.Start(t)
+	n.Restore(filepath.Join("testdata", backup))
+	require.Eventually(t, func() bool {
+		info, err := n.Conn.Cluster(t.Context())
+		return err == nil && info.Groups[0].MachineVersion == int(command.VersionCurrent)
+	}, amqptest.Patience, 10*time.Millisecond)
+	return n
+}
+
+// copyOf returns a new node with the exported definitions of another.
+func copyOf(t *testing.T, n *amqptest.Node) *amqptest.Node {
+	t.Helper()
+	copied := amqptest.Start(t)
+	applyFile(t, copied, exported(t, n))
+	return copied
 }
 
 // policyClient publishes and gets messages.
@@ -135,4 +157,22 @@ func TestProgramsNeedNotNameTheDefaultQueueTypeOfRabbitMQ(t *testing.T) {
 	applyFile(t, n, `{"vhosts":[{"name":"/","metadata":{"default_queue_type":"quorum"}}],
 		"queues":[{"vhost":"/","name":"q","durable":true,"arguments":{"x-queue-type":"quorum"}}]}`)
 	run(t, n.Channel(), queue("q", durable), queue("q", durable, "x-queue-type", "quorum"))
+}
+
+func TestALimitOfBodiesSurvivesAnExport(t *testing.T) {
+	t.Parallel()
+	from, to := amqptest.Start(t), amqptest.Start(t)
+	setPolicy(t, from.Conn, "^policy", `{"max-length-bytes":3}`)
+	declarations := func(n *amqptest.Node) {
+		run(t, n.Channel(), queue("policy", durable), queue("argument", durable, "x-max-length-bytes", 3))
+	}
+	declarations(from)
+	applyFile(t, to, exported(t, from))
+	declarations(to)
+	for _, n := range []*amqptest.Node{from, to} {
+		for _, name := range []string{"policy", "argument"} {
+			newPolicyClient(t, n, "/").send("", name, "a", "b", "c", "d")
+			assert.EqualValues(t, 3, infoOf(t, n, name).Ready, name)
+		}
+	}
 }

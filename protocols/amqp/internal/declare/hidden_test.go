@@ -20,8 +20,7 @@ func TestANameWithoutAnyRightIsDeniedWhateverItsShardIs(t *testing.T) {
 	ann, conn := login(t, n, owner("ann", "far.>", "near"))
 	run(t, ann.Channel, queue("far.q", durable), exchange("near", "fanout", durable))
 	assert.ErrorIs(t, conn.Bind(ctx, client.Binding{Source: "near", Destination: "far.q"}), client.ErrOtherShard)
-	//lint:ignore SA1019 programs use it
-	assert.ErrorIs(t, conn.ChangeQueueOptions(ctx, "far.q", client.OptionsChange{DeadLetterTarget: new("other")}), client.ErrDenied)
+	assert.ErrorIs(t, conn.Internal().ChangeOptions(ctx, "far.q", client.OptionsChange{DeadLetterTarget: new("other")}), client.ErrDenied)
 	assert.ErrorIs(t, conn.Subscribe(ctx, client.Subscription{Topic: "other", Queue: "far.s"}), client.ErrDenied)
 	amqptest.RequireError(t, bind("other", "far.q", "")(ann.Channel), 403, `no right on "other"`)
 }

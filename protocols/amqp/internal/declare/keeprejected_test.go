@@ -136,16 +136,6 @@ func TestAPolicyThatDefeatsALimitIsReported(t *testing.T) {
 	assert.Empty(t, explained())
 }
 
-func TestKeepRejectedIsRefusedByNameBeforeVersion7(t *testing.T) {
-	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6")
-	_, ofQueue := n.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{KeepRejected: true})
-	for _, err := range []error{ofQueue, declaration.SetPolicy(t.Context(), n.Conn, policyFor("", policy.Protection.String()))} {
-		require.ErrorIs(t, err, client.ErrUnsupported)
-		assert.Regexp(t, "keep-rejected.* needs machine version 7", err.Error())
-	}
-}
-
 func TestAnExportOfAnOlderClientLeavesKeepRejectedAsItIs(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// `ferry apply` of 0.3.0 begins an update with ChangeQueueOptions, and gives it the labels of its file.
+// `ferry apply` of 0.3.0 begins an update with ChangeOptions, and gives it the labels of its file.
 func TestAnOlderApplyTakesNoPolicyFromAQueue(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
@@ -21,8 +21,7 @@ func TestAnOlderApplyTakesNoPolicyFromAQueue(t *testing.T) {
 		return labels
 	}
 	apply := func(labels map[string]string) error {
-		//lint:ignore SA1019 programs use it
-		return n.Conn.ChangeQueueOptions(t.Context(), "q", client.OptionsChange{SetLabels: labels, RemoveRules: api.RuleDeadLetterRoute})
+		return n.Conn.Internal().ChangeOptions(t.Context(), "q", client.OptionsChange{SetLabels: labels, RemoveRules: api.RuleDeadLetterRoute})
 	}
 	withoutPolicy := file()
 	require.NoError(t, apply(withoutPolicy))

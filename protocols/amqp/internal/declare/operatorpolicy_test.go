@@ -60,13 +60,11 @@ func TestOnlyAnAdministratorLiftsAnOperatorPolicy(t *testing.T) {
 		"line break":     relabel("\nmy jobs", `"cap"`, `""`),
 	} {
 		assert.ErrorIs(t, conn.ChangeQueue(ctx, q, client.QueueChange{OptionsChange: change}), client.ErrDenied, way)
-		//lint:ignore SA1019 programs use it
-		assert.ErrorIs(t, conn.ChangeQueueOptions(ctx, q, change), client.ErrDenied, way)
+		assert.ErrorIs(t, conn.Internal().ChangeOptions(ctx, q, change), client.ErrDenied, way)
 	}
 	for key, s := range map[string]client.QueueSettings{"message-ttl": {TTL: time.Hour, FailureLimit: 3}, "delivery-limit": {TTL: time.Second, FailureLimit: 4}} {
 		assert.ErrorContains(t, conn.ChangeQueue(ctx, q, client.QueueChange{Settings: s}), `operator policy "cap" sets `+key)
-		//lint:ignore SA1019 programs use it
-		assert.ErrorIs(t, conn.UpdateQueue(ctx, q, s), client.ErrDenied, key)
+		assert.ErrorIs(t, conn.ChangeQueue(ctx, q, client.QueueChange{Named: api.AllSettings, Settings: s}), client.ErrDenied, key)
 	}
 	apply := func(limit string) error {
 		d, err := definitions.Read("f", []byte(strings.Replace(before, "max-ready: 3", "max-ready: "+limit, 1)))

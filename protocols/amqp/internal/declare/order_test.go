@@ -1,6 +1,7 @@
 package declare_test
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -82,20 +84,15 @@ func TestOnlyExclusiveQueuesWithTheBackoffOfAPolicyWaitForRetries(t *testing.T) 
 
 func TestACopyOfAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testing.T) {
 	t.Parallel()
-	old, n := amqptest.Start(t, "--machine-version", "5"), amqptest.Start(t)
-	run(t, old.Channel(), queue("a", durable, singleActive, true))
-	setPolicy(t, old.Conn, "", backoff)
-	run(t, old.Channel(), queue("b", durable, singleActive, true))
-	assert.Empty(t, waitingQueues(t, old))
-	assert.Empty(t, applyFile(t, old, exported(t, old)))
+	file, err := os.ReadFile("testdata/order-5.yaml")
+	require.NoError(t, err)
+	old, err := definitions.Read("f", file)
+	require.NoError(t, err)
+	restored, n := upgraded(t, "order-5.backup"), amqptest.Start(t)
+	assert.Equal(t, []string{"a", "b"}, waitingQueues(t, restored))
 
 	setPolicy(t, n.Conn, "", backoff)
-	q := infoOf(t, old, "a")
-	o := q.Options()
-	var err error
-	o.Labels, err = old.Conn.QueueLabels(t.Context(), "a")
-	require.NoError(t, err)
-	_, err = n.Conn.CreateQueueWithOptions(t.Context(), "a", q.Settings, o)
+	_, err = n.Conn.CreateQueueWithOptions(t.Context(), "a", old.Queues[0].Settings, old.Queues[0].Options)
 	require.NoError(t, err)
 	run(t, n.Channel(), queue("a", durable, singleActive, true))
 	assert.Empty(t, waitingQueues(t, n))
@@ -103,9 +100,11 @@ func TestACopyOfAQueueOfVersion5WaitsForRetriesOnceItsPolicyIsSetAgain(t *testin
 	assert.Equal(t, []string{"a"}, waitingQueues(t, n))
 	labels, err := n.Conn.QueueLabels(t.Context(), "a")
 	require.NoError(t, err)
-	raised := strings.Replace(o.Labels[vhost.DeclarationLabel], "{", `{"`+vhost.WaitsField+`":true,`, 1)
-	assert.Equal(t, raised, labels[vhost.DeclarationLabel], "the state machine writes this label when its version is raised")
-	applyFile(t, n, exported(t, old))
+	raised, err := restored.Conn.QueueLabels(t.Context(), "a")
+	require.NoError(t, err)
+	assert.Contains(t, raised[vhost.DeclarationLabel], vhost.WaitsField)
+	assert.Equal(t, raised, labels, "the state machine writes this label when its version is raised")
+	applyFile(t, n, string(file))
 	assert.Equal(t, []string{"a", "b"}, waitingQueues(t, n))
 }
 
@@ -130,10 +129,8 @@ func TestAFileOfRabbitMQKeepsTheOrderOfASingleActiveConsumer(t *testing.T) {
 	t.Parallel()
 	const file = `{"rabbit_version":"4.3.0","queues":[{"vhost":"/","name":"q","arguments":{"` + singleActive + `":true}}],` +
 		`"policies":[{"vhost":"/","name":"p","pattern":"","definition":` + backoff + `}]}`
-	for version, want := range map[string][]string{"5": nil, "0": {"q"}} {
-		n := amqptest.Start(t, "--machine-version", version)
-		applyFile(t, n, file)
-		assert.Equal(t, want, waitingQueues(t, n))
-		assert.Empty(t, applyFile(t, n, file))
-	}
+	n := amqptest.Start(t)
+	applyFile(t, n, file)
+	assert.Equal(t, []string{"q"}, waitingQueues(t, n))
+	assert.Empty(t, applyFile(t, n, file))
 }

@@ -96,10 +96,10 @@ func TestUpdatesArgumentsAndLowerLimitsWinOverTheSettingsOfAPolicy(t *testing.T)
 	assert.Equal(t, before, exported(t, n))
 }
 
-func TestFilesCarryTheSettingsOfAPolicyFromVersion5(t *testing.T) {
+func TestFilesCarryTheSettingsOfAPolicy(t *testing.T) {
 	t.Parallel()
 	const rabbit = `{"rabbit_version":"4.3.0","queues":[{"vhost":"/","name":"q"}],"policies":[{"vhost":"/","name":"p","pattern":"","definition":` + allSettings + `}]}`
-	n, other, old := amqptest.Start(t), amqptest.Start(t), amqptest.Start(t, "--machine-version", "4")
+	n, other := amqptest.Start(t), amqptest.Start(t)
 	applyFile(t, n, rabbit)
 	file := exported(t, n)
 	assert.Empty(t, applyFile(t, n, file))
@@ -107,14 +107,6 @@ func TestFilesCarryTheSettingsOfAPolicyFromVersion5(t *testing.T) {
 	assert.Equal(t, file, exported(t, other))
 	applyFile(t, other, strings.Replace(file, "      failure-limit: 30", "      failure-limit: 7", 1))
 	assert.Equal(t, 7, infoOf(t, other, "q").Settings.FailureLimit)
-
-	d, err := definitions.Read("f", []byte(file))
-	require.NoError(t, err)
-	_, err = definitions.Apply(t.Context(), old.Conn, d, definitions.Options{})
-	assert.ErrorContains(t, err, "dlq-ttl need machine version 5")
-	assert.ErrorIs(t, declaration.SetPolicy(t.Context(), old.Conn, policyFor("", `{"breaker":true}`)), client.ErrUnsupported)
-	applyFile(t, old, rabbit)
-	assert.NotContains(t, exported(t, old), "breaker")
 }
 
 func TestABadSettingOfAPolicyIsRefusedByName(t *testing.T) {
@@ -152,32 +144,26 @@ func TestAMessageAtTheFailureLimitOfAPolicyWaitsForARoute(t *testing.T) {
 	}
 }
 
-func TestARejectedMessageThatAPolicyKeepsWaitsForARouteFromVersion6(t *testing.T) {
+func TestARejectedMessageThatAPolicyKeepsWaitsForARoute(t *testing.T) {
 	t.Parallel()
-	for version, waits := range map[string]bool{"5": false, "0": true} {
-		n := amqptest.Start(t, "--machine-version", version)
-		c := newPolicyClient(t, n, "")
-		run(t, c.Channel, queue("q", durable))
-		setOperatorPolicy(t, n, "/", "", `{"drop-dead-letters":false}`)
-		setPolicy(t, n.Conn, "^q", `{"dead-letter-exchange":"amq.direct"}`)
-		run(t, c.Channel, queue("failed", durable), bind("amq.direct", "failed", "routed"), bind("amq.fanout", "q", ""))
-		c.sendAndReject("q")
-		c.send("amq.fanout", "routed", "later")
-		require.NoError(t, c.expect("q", "later").Reject(false))
-		c.expect("failed", "later") // so the forwarder has seen the first letter
-		if !waits {
-			require.Zero(t, infoOf(t, n, "q.dlq").Ready)
-			continue
-		}
-		require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
-		effects, err := declaration.Preview(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) {
-			declaration.RemovePolicy(x, access.Policy{Vhost: "/", Name: "cap", Operator: true})
-		})
-		require.NoError(t, err)
-		require.Contains(t, effects.Losses, `queue "q": drop_dead_letters: it has 1 dead letter, and those that wait for a route can be deleted permanently`)
-		run(t, c.Channel, bind("amq.direct", "failed", "q"))
-		require.Eventually(t, func() bool { return infoOf(t, n, "failed").Ready == 1 }, amqptest.Patience, 10*time.Millisecond)
-	}
+	n := amqptest.Start(t)
+	c := newPolicyClient(t, n, "")
+	run(t, c.Channel, queue("q", durable))
+	setOperatorPolicy(t, n, "/", "", `{"drop-dead-letters":false}`)
+	setPolicy(t, n.Conn, "^q", `{"dead-letter-exchange":"amq.direct"}`)
+	run(t, c.Channel, queue("failed", durable), bind("amq.direct", "failed", "routed"), bind("amq.fanout", "q", ""))
+	c.sendAndReject("q")
+	c.send("amq.fanout", "routed", "later")
+	require.NoError(t, c.expect("q", "later").Reject(false))
+	c.expect("failed", "later") // so the forwarder has seen the first letter
+	require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
+	effects, err := declaration.Preview(t.Context(), n.Conn, access.Policy{Vhost: "/"}, func(x *access.Extras) {
+		declaration.RemovePolicy(x, access.Policy{Vhost: "/", Name: "cap", Operator: true})
+	})
+	require.NoError(t, err)
+	require.Contains(t, effects.Losses, `queue "q": drop_dead_letters: it has 1 dead letter, and those that wait for a route can be deleted permanently`)
+	run(t, c.Channel, bind("amq.direct", "failed", "q"))
+	require.Eventually(t, func() bool { return infoOf(t, n, "failed").Ready == 1 }, amqptest.Patience, 10*time.Millisecond)
 }
 
 func TestAFileWarnsIfAReplacedPolicyStopsKeepingMessages(t *testing.T) {

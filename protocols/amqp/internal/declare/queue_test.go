@@ -181,8 +181,7 @@ func TestADeclarationLeavesWhatAnOperatorHasSet(t *testing.T) {
 	conn := n.Dial()
 	declared := queue("changed", 0, ttl, 5000)
 	run(t, amqptest.Channel(t, conn), declared)
-	//lint:ignore SA1019 programs use it
-	require.NoError(t, n.Conn.UpdateQueue(ctx, "changed", client.QueueSettings{TTL: time.Hour}))
+	require.NoError(t, n.Conn.ChangeQueue(ctx, "changed", client.QueueChange{Named: api.AllSettings, Settings: client.QueueSettings{TTL: time.Hour}}))
 	require.NoError(t, n.Conn.CreateQueue(ctx, "native", client.QueueSettings{TTL: time.Hour}))
 	require.NoError(t, n.Conn.CreateTopic(ctx, "topic", client.TopicSettings{}))
 	runAll(t, conn,

@@ -57,21 +57,17 @@ func TestAQuorumQueueOfRabbitMQ3IgnoresPriorities(t *testing.T) {
 
 func TestAQuorumQueueFromBeforeAnUpgradeKeepsItsBehaviour(t *testing.T) {
 	t.Parallel()
-	old, n := amqptest.Start(t, "--machine-version", "4"), amqptest.Start(t)
-	run(t, old.Channel(), retryQueue)
-	require.Empty(t, applyFile(t, old, retryFile("4.3.0", time.Hour)))
-	applyFile(t, n, exported(t, old))
-	applyFile(t, old, `{"rabbit_version":"4.3.0","policies":[{"vhost":"/","name":"p","pattern":"","definition":`+retryKeys+`}]}`)
-	require.NotContains(t, exported(t, old), "delayed-retry-max")
+	restored := upgraded(t, "quorum-4.backup")
+	for _, n := range []*amqptest.Node{restored, copyOf(t, restored)} {
+		c := newPolicyClient(t, n, "")
+		run(t, c.Channel, retryQueue)
+		require.Empty(t, applyFile(t, n, retryFile("4.3.0", time.Hour)))
+		require.Equal(t, client.RetryImmediate, infoOf(t, n, "q").Settings.Retry.Kind)
 
-	c := newPolicyClient(t, n, "")
-	run(t, c.Channel, retryQueue)
-	require.Empty(t, applyFile(t, n, retryFile("4.3.0", time.Hour)))
-	require.Equal(t, client.RetryImmediate, infoOf(t, n, "q").Settings.Retry.Kind)
-
-	require.Len(t, applyFile(t, n, retryFile("4.3.0", time.Minute)), 1, "an edit counts")
-	require.Equal(t, time.Minute, infoOf(t, n, "q").Settings.Retry.Base)
-	c.expectOrder("low", "none", "high")
+		require.Len(t, applyFile(t, n, retryFile("4.3.0", time.Minute)), 1, "an edit counts")
+		require.Equal(t, time.Minute, infoOf(t, n, "q").Settings.Retry.Base)
+		c.expectOrder("low", "none", "high")
+	}
 }
 
 func TestAPolicyGivesOnlyQuorumQueuesDelayedRetry(t *testing.T) {

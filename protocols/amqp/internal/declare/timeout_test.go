@@ -11,7 +11,6 @@ import (
 	"github.com/ferrymq/ferrymq/internal/admin/view"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
-	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 const (
@@ -76,7 +75,7 @@ func TestAQueueWithoutOptionsShowsItsDeclaration(t *testing.T) {
 	run(t, n.Channel(), queue("q", durable, queueType, "quorum", consumerTimeout, 1000))
 	setOperatorPolicy(t, n, "/", "", `{"drop-dead-letters":false}`)
 	v := shown(t, n, "q")
-	require.Zero(t, v.Options)
+	require.Zero(t, infoOf(t, n, v.Name).Rules)
 	require.Equal(t, "cap", v.OperatorPolicy)
 	require.EqualValues(t, 1000, v.ConsumerTimeoutMs)
 }
@@ -93,33 +92,9 @@ func TestDefinitionsKeepConsumerTimeouts(t *testing.T) {
 	}
 }
 
-func TestMachineVersion5StoresNoConsumerTimeout(t *testing.T) {
-	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "5")
-	applyFile(t, n, timeoutFile(time.Minute))
-	setPolicy(t, n.Conn, "", timeoutKey)
-	run(t, n.Channel(), queue("declared", durable, consumerTimeout, 1000))
-	for _, name := range []string{"q", "p", "declared"} {
-		require.Zero(t, timeoutOf(t, n, name))
-	}
-	x, err := n.Conn.Extras(t.Context())
-	require.NoError(t, err)
-	require.Equal(t, timeoutKey, string(x.Policies[0].Definition))
-}
-
 func TestAnUpgradeGivesNoQueueAConsumerTimeout(t *testing.T) {
 	t.Parallel()
-	old, n := amqptest.Start(t, "--machine-version", "5"), amqptest.Start(t)
-	applyFile(t, old, timeoutFile(time.Minute))
-	stored, err := old.Conn.Extras(t.Context())
-	require.NoError(t, err)
-	_, err = n.Conn.ChangeExtras(t.Context(), func(_ *access.Document, x *access.Extras) error {
-		*x = stored
-		return nil
-	})
-	require.NoError(t, err)
-	applyFile(t, n, exported(t, old))
-
+	n := upgraded(t, "timeout-5.backup")
 	run(t, n.Channel(), queue("q", durable, consumerTimeout, 60000), queue("p2", durable))
 	require.Empty(t, applyFile(t, n, timeoutFile(time.Minute)))
 	other := policyFor("", `{"max-length":5}`)
@@ -132,8 +107,6 @@ func TestAnUpgradeGivesNoQueueAConsumerTimeout(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(d.Notes), "consumer-timeout has no effect")
 	require.Len(t, shown(t, n, "p").PolicyWarnings, 1)
-	require.NotContains(t, fmt.Sprint(d.Notes, shown(t, n, "p").PolicyWarnings), "0.5.0")
-	require.Contains(t, fmt.Sprint(shown(t, old, "p").PolicyWarnings), "all nodes are newer than 0.5.0")
 	require.Equal(t, []string{consumerTimeout}, shown(t, n, "q").WithoutEffect)
 
 	setPolicy(t, n.Conn, "^p", timeoutKey)

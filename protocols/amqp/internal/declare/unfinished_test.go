@@ -48,11 +48,11 @@ func TestTheNextLeaderFinishesAChangeOfPoliciesInAllShards(t *testing.T) {
 	for _, host := range []string{"/", "shop"} {
 		run(t, newPolicyClient(t, n, host).Channel, queue("a", durable), exchange("a", "direct", durable))
 	}
-	setPolicy(t, n.Conn, "^a", ttlAndAlternate)
+	setPolicy(t, n.Conn, "^a$", ttlAndAlternate)
 	info, err := n.Conn.Cluster(t.Context())
 	require.NoError(t, err)
 	leader := slices.IndexFunc(nodes, func(n *amqptest.Node) bool { return n.Config.Node == info.Groups[0].Leader })
-	moved := policyFor("^a", `{"message-ttl":500}`)
+	moved := policyFor("^a$", `{"message-ttl":500}`)
 	moved.Vhost = "shop"
 	require.NoError(t, declaration.SetPolicy(t.Context(), n.Conn, moved))
 	moved.Definition = []byte(ttlAndAlternate)
@@ -84,7 +84,8 @@ func TestTheLeaderKeepsAnAlternateThatAFileTakesOverFromAPolicy(t *testing.T) {
 	awaitPolicy(t, n, "a", 0, "amq.fanout")
 }
 
-// finish runs the leader's pass. At machine version 6 the node itself does not.
+// finish runs the leader's pass for one change. The node's own pass begins only after seconds, and makes no update
+// that the callers forbid.
 func finish(t *testing.T, n *amqptest.Node, changed access.Policy, ownAlternates ...string) declaration.Rest {
 	t.Helper()
 	c := api.PolicyChange{Former: (&access.Extras{Policies: []access.Policy{changed}}).Encode(), OwnAlternates: ownAlternates}
@@ -96,22 +97,22 @@ func finish(t *testing.T, n *amqptest.Node, changed access.Policy, ownAlternates
 
 func TestFinishingTheChangeOfAnOldClientRemovesNoAlternate(t *testing.T) {
 	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6")
+	n := amqptest.Start(t)
 	run(t, n.Channel(), queue("a", durable), exchange("a", "direct", durable))
-	setPolicy(t, n.Conn, "^a", ttlAndAlternate)
+	setPolicy(t, n.Conn, "^a$", ttlAndAlternate)
 	interrupt(t, n)
-	require.Zero(t, finish(t, n, policyFor("^a", ttlAndAlternate), api.AllExchanges))
+	require.Zero(t, finish(t, n, policyFor("^a$", ttlAndAlternate), api.AllExchanges))
 	awaitPolicy(t, n, "a", 0, "amq.fanout")
 }
 
 func TestDifferencesOutsideOfAChangeAreOnlyReported(t *testing.T) {
 	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6")
+	n := amqptest.Start(t)
 	for _, name := range []string{"a", "b"} {
 		run(t, n.Channel(), queue(name, durable), exchange(name, "direct", durable))
 	}
 	setPolicy(t, n.Conn, "^b", `{"message-ttl":500,"alternate-exchange":"amq.fanout"}`)
-	older, changed := policyFor("^a", ttlAndAlternate), policyFor("^b", ttlAndAlternate)
+	older, changed := policyFor("^a$", ttlAndAlternate), policyFor("^b", ttlAndAlternate)
 	older.Name = "older"
 	interrupt(t, n, older, changed)
 	require.Zero(t, finish(t, n, changed))
@@ -138,7 +139,7 @@ func TestDifferencesOutsideOfAChangeAreOnlyReported(t *testing.T) {
 
 func TestOnlyACommandEndsAnExceptionFromAnOperatorPolicy(t *testing.T) {
 	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6")
+	n := amqptest.Start(t)
 	run(t, n.Channel(), queue("q", durable))
 	p := policyFor("", `{"message-ttl":1000}`)
 	p.Operator = true
@@ -157,7 +158,7 @@ func TestOnlyACommandEndsAnExceptionFromAnOperatorPolicy(t *testing.T) {
 
 func TestTheLeaderSkipsAStricterPolicyThatADeletionUncovers(t *testing.T) {
 	t.Parallel()
-	n := amqptest.Start(t, "--machine-version", "6")
+	n := amqptest.Start(t)
 	strict, mild := policyFor("", `{"max-length":1}`), policyFor("", `{"max-length":9,"message-ttl":1000}`)
 	strict.Name, strict.Priority = "strict", -1
 	interrupt(t, n, strict, mild)
@@ -201,9 +202,9 @@ func TestTheLeaderLeavesWhatCanDeleteMessagesToACommand(t *testing.T) {
 	for range 3 {
 		c.send("", "a", "order")
 	}
-	setPolicy(t, n.Conn, "^a", ttlAndAlternate)
-	interrupt(t, n, policyFor("^a", `{"message-ttl":1}`))
-	interrupt(t, n, policyFor("^a", mistake))
+	setPolicy(t, n.Conn, "^a$", ttlAndAlternate)
+	interrupt(t, n, policyFor("^a$", `{"message-ttl":1}`))
+	interrupt(t, n, policyFor("^a$", mistake))
 	require.Eventually(t, func() bool {
 		q, err := n.Conn.Queue(t.Context(), "a")
 		return err == nil && q.Settings.TTL == 0
@@ -213,7 +214,7 @@ func TestTheLeaderLeavesWhatCanDeleteMessagesToACommand(t *testing.T) {
 	awaitWarning(t, n, "1 queue and 1 exchange")
 	awaitPolicy(t, n, "a", 0, "amq.fanout")
 
-	setPolicy(t, n.Conn, "^a", mistake)
+	setPolicy(t, n.Conn, "^a$", mistake)
 	require.EqualValues(t, 1, infoOf(t, n, "a").Ready)
 	awaitPolicy(t, n, "a", 0, "")
 	awaitWarning(t, n, "")
@@ -230,7 +231,7 @@ func TestEachCommandRemovesTheAlternateOfAnInterruptedDeletion(t *testing.T) {
 		"sync":  func() { require.NoError(t, declaration.SyncPolicies(t.Context(), n.Conn, "/")) },
 		"apply": func() { applyFile(t, n, "policies: []\nexchanges: [{name: a, type: direct}]") },
 	} {
-		setPolicy(t, n.Conn, "^a", ttlAndAlternate)
+		setPolicy(t, n.Conn, "^a$", ttlAndAlternate)
 		interrupt(t, n)
 		warnings, err := declaration.Differences(t.Context(), n.Conn, "")
 		require.NoError(t, err)

@@ -58,19 +58,29 @@ var codes = map[uint16]struct {
 type Error struct {
 	Code uint16
 	Text string
+
+	// For AMQP 1.0.
+	Condition   string // "" for the usual one of the code
+	Description string // Text without the name of the code, and with more room
 }
 
 // Errorf returns an error whose text begins with the name of its code, as in "NOT_FOUND - no queue".
 func Errorf(code uint16, format string, args ...any) *Error {
-	return &Error{Code: code, Text: ShortText(codes[code].name + " - " + fmt.Sprintf(format, args...))}
+	text := fmt.Sprintf(format, args...)
+	return &Error{Code: code, Text: ShortText(codes[code].name + " - " + text), Description: shorten(text, descriptionMax)}
 }
 
+// descriptionMax lets an error fit into the smallest frame of AMQP 1.0.
+const descriptionMax = 400
+
 // ShortText returns a text as valid UTF-8 of at most 255 bytes, because some clients cannot decode anything else.
-func ShortText(text string) string {
+func ShortText(text string) string { return shorten(text, math.MaxUint8) }
+
+func shorten(text string, most int) string {
 	text = strings.ToValidUTF8(text, "?")
-	if len(text) > math.MaxUint8 {
+	if len(text) > most {
 		const more = "..."
-		text = strings.ToValidUTF8(text[:math.MaxUint8-len(more)], "") + more
+		text = strings.ToValidUTF8(text[:most-len(more)], "") + more
 	}
 	return text
 }

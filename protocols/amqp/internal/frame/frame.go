@@ -93,19 +93,39 @@ func (r *Reader) Next() (Frame, error) {
 	if size > int64(r.Limit) {
 		return Frame{}, Errorf(FrameError, "frame_too_large: a frame has %d bytes, and the limit is %d", size+Overhead, r.Limit)
 	}
-	if err := r.fill(f, int(size)+Overhead); err != nil {
+	whole, err := r.take(f, int(size)+Overhead)
+	if err != nil {
 		return Frame{}, err
 	}
-	last := r.start + headBytes + int(size)
-	if r.buffer[last] != endMark {
-		return Frame{}, Errorf(FrameError, "a frame ends with the byte %d instead of %d", r.buffer[last], endMark)
+	last := len(whole) - 1
+	if whole[last] != endMark {
+		return Frame{}, Errorf(FrameError, "a frame ends with the byte %d instead of %d", whole[last], endMark)
 	}
-	f.Payload = r.buffer[r.start+headBytes : last : last]
-	r.start = last + 1
+	f.Payload = whole[headBytes:last:last]
+	return f, nil
+}
+
+// Peek waits for the next n bytes, for a caller that reads the frames of another protocol.
+func (r *Reader) Peek(n int) ([]byte, error) {
+	if err := r.fill(Frame{}, n); err != nil {
+		return nil, err
+	}
+	return r.buffer[r.start : r.start+n], nil
+}
+
+// Take is like Peek, and removes the bytes. n is at most Limit.
+func (r *Reader) Take(n int) ([]byte, error) { return r.take(Frame{}, n) }
+
+func (r *Reader) take(f Frame, n int) ([]byte, error) {
+	if err := r.fill(f, n); err != nil {
+		return nil, err
+	}
+	whole := r.buffer[r.start : r.start+n : r.start+n]
+	r.start += n
 	if r.large == nil && len(r.buffer) > len(r.small) {
 		r.buffer, r.start, r.end = r.small, 0, 0
 	}
-	return f, nil
+	return whole, nil
 }
 
 // fill reads until n bytes of a frame are unread.
@@ -185,11 +205,6 @@ func AppendHeader(b []byte, channel uint16, h Header) []byte {
 // cannot split a header.
 func AppendContent(b []byte, channel uint16, properties, body []byte, limit int) []byte {
 	b = AppendHeader(b, channel, Header{BodySize: uint64(len(body)), Properties: properties})
-	return AppendBody(b, channel, body, limit)
-}
-
-// AppendBody appends a body, or a part of it, in frames of at most limit bytes.
-func AppendBody(b []byte, channel uint16, body []byte, limit int) []byte {
 	for len(body) > 0 {
 		n := min(len(body), limit-Overhead)
 		b, body = Append(b, Frame{TypeBody, channel, body[:n]}), body[n:]

@@ -71,6 +71,8 @@ var (
 	InvalidParameter      = code("InvalidParameter", http.StatusBadRequest)
 	ParameterValueInvalid = code("ParameterValueInvalid", http.StatusBadRequest)
 	TagLimitExceeded      = code("TagLimitExceeded", http.StatusBadRequest)
+	InvalidState          = code("InvalidState", http.StatusBadRequest)
+	ReplayLimitExceeded   = code("ReplayLimitExceeded", http.StatusForbidden)
 	AuthorizationError    = code("AuthorizationError", http.StatusForbidden)
 	NotFound              = code("NotFound", http.StatusNotFound)
 	TaggedNotFound        = code("ResourceNotFound", http.StatusNotFound)

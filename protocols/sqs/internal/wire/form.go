@@ -1,10 +1,8 @@
 package wire
 
 import (
-	"encoding/binary"
-	"fmt"
-	"math/rand/v2"
 	"net/http"
+	"uuid"
 )
 
 // TargetHeader names the action of a request in the JSON form.
@@ -70,10 +68,7 @@ func (f Form) Refuse(w http.ResponseWriter, e *Error) {
 }
 
 func (f Form) begin(w http.ResponseWriter, status int) (o *output, requestID string) {
-	var b [16]byte
-	binary.BigEndian.PutUint64(b[:], rand.Uint64())
-	binary.BigEndian.PutUint64(b[8:], rand.Uint64())
-	requestID = fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+	requestID = uuid.New().String()
 	w.Header().Set("Content-Type", f.form.contentType())
 	w.Header().Set("X-Amzn-Requestid", requestID)
 	return newOutput(w, status), requestID

@@ -10,6 +10,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/text/escape"
 )
 
 type jsonForm struct{}
@@ -140,8 +142,6 @@ func (r jsonReader) element(s *shape, v reflect.Value) error {
 	return r.value(s.element.fields[1], element.Field(1))
 }
 
-var jsonEscapes = &escapes{'"': `\"`, '\\': `\\`, '\t': `\t`, '\n': `\n`, '\r': `\r`}
-
 func (jsonForm) answer(o *output, _, _ string, result any) {
 	if result == nil {
 		o.put("{}")
@@ -181,10 +181,10 @@ func writeJSON(o *output, s *shape, v reflect.Value) {
 		writeJSONElements(o, s, v)
 		o.put("}")
 	case kindInt, kindBool:
-		o.single(s, v, jsonEscapes)
+		o.single(s, v, escape.JSON)
 	default:
 		o.put(`"`)
-		o.single(s, v, jsonEscapes)
+		o.single(s, v, escape.JSON)
 		o.put(`"`)
 	}
 }

@@ -2,12 +2,16 @@ package wire
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/base64"
+	"encoding/binary"
 	"net/http"
 	"reflect"
 	"strconv"
 	"sync"
 	"unicode/utf8"
+
+	"github.com/ferrymq/ferrymq/internal/text/escape"
 )
 
 // outputBytes is the memory that an answer needs while it is written. A larger one is sent in chunks.
@@ -58,11 +62,8 @@ func (o *output) put(parts ...string) {
 	}
 }
 
-// escapes has the replacement of each ASCII character that a form cannot have in a text.
-type escapes [utf8.RuneSelf]string
-
 // single writes a value that is no struct or slice. Characters for which IsText is false become U+FFFD.
-func (o *output) single(s *shape, v reflect.Value, e *escapes) {
+func (o *output) single(s *shape, v reflect.Value, e *escape.Table) {
 	v = reflect.Indirect(v)
 	switch s.kind {
 	case kindString:
@@ -78,48 +79,47 @@ func (o *output) single(s *shape, v reflect.Value, e *escapes) {
 	}
 }
 
-func (o *output) escaped(text []byte, e *escapes) {
-	written := 0
-	for i := 0; i < len(text); {
-		replacement, size := "", 1
-		if c := text[i]; c >= ' ' && c < utf8.RuneSelf {
-			replacement = e[c]
-		} else if size = charSize(text[i:]); size == 0 {
-			replacement, size = string(utf8.RuneError), 1
-		} else if size == 1 {
-			replacement = e[c]
-		}
-		if replacement != "" {
-			o.Write(text[written:i])
-			o.WriteString(replacement)
-			written = i + size
-		}
-		i += size
+func (o *output) escaped(text []byte, e *escape.Table) {
+	if !IsText(text) {
+		text = bytes.Map(func(r rune) rune { // it also replaces each byte that is not UTF-8
+			if isCarried(r) {
+				return r
+			}
+			return utf8.RuneError
+		}, text)
 	}
-	o.Write(text[written:])
+	for {
+		var part []byte
+		part, text = e.Fill(o.AvailableBuffer(), text)
+		o.Write(part)
+		if len(text) == 0 || o.Flush() != nil {
+			return
+		}
+	}
 }
 
 // IsText reports whether b is UTF-8 with only characters that XML can carry. SQS allows no others in
 // either form.
 func IsText(b []byte) bool {
-	for i := 0; i < len(b); {
-		if b[i] >= ' ' && b[i] < utf8.RuneSelf {
-			i++
-		} else if size := charSize(b[i:]); size > 0 {
-			i += size
-		} else {
+	const each = 0x0101010101010101
+	for len(b) > 0 {
+		// Eight bytes at once are printable ASCII if none has its high bit, also after subtracting a space.
+		if len(b) >= 8 {
+			if word := binary.LittleEndian.Uint64(b); (word|(word-each*' '))&(each*utf8.RuneSelf) == 0 {
+				b = b[8:]
+				continue
+			}
+		}
+		r, size := utf8.DecodeRune(b)
+		if !isCarried(r) || (r == utf8.RuneError && size == 1) {
 			return false
 		}
+		b = b[size:]
 	}
 	return true
 }
 
-// charSize returns the length of the first character of b, or 0 if XML cannot carry it.
-func charSize(b []byte) int {
-	r, size := utf8.DecodeRune(b)
-	control := r < ' ' && r != '\t' && r != '\n' && r != '\r'
-	if control || (r == utf8.RuneError && size == 1) || r == 0xFFFE || r == 0xFFFF {
-		return 0
-	}
-	return size
+// isCarried reports whether XML can carry a character.
+func isCarried(r rune) bool {
+	return (r >= ' ' || r == '\t' || r == '\n' || r == '\r') && r != 0xFFFE && r != 0xFFFF
 }

@@ -2,13 +2,14 @@ package wire
 
 import (
 	"bytes"
-	"encoding/hex"
 	"iter"
 	"math"
 	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
+
+	"github.com/ferrymq/ferrymq/internal/text/escape"
 )
 
 const (
@@ -112,22 +113,32 @@ func unescapeQuery(text []byte) (_ []byte, ok bool) {
 	if bytes.IndexByte(text, '%') < 0 && bytes.IndexByte(text, '+') < 0 {
 		return text, true
 	}
-	out := make([]byte, 0, len(text))
-	for i := 0; i < len(text); i++ {
-		c := [1]byte{text[i]}
-		switch c[0] {
+	out, n := make([]byte, len(text)), 0
+	for i := 0; i < len(text); i, n = i+1, n+1 {
+		out[n] = text[i]
+		switch text[i] {
 		case '+':
-			c[0] = ' '
+			out[n] = ' '
 		case '%':
-			if n, _ := hex.Decode(c[:], text[i+1:min(i+3, len(text))]); n != 1 {
+			if i += 2; i >= len(text) || hexDigits[text[i-1]]|hexDigits[text[i]] > 0xf {
 				return nil, false
 			}
-			i += 2
+			out[n] = hexDigits[text[i-1]]<<4 | hexDigits[text[i]]
 		}
-		out = append(out, c[0])
 	}
-	return out, true
+	return out[:n], true
 }
+
+// hexDigits has the value of each hexadecimal digit, and 0xff for other bytes.
+var hexDigits = func() (all [256]byte) {
+	for c := range all {
+		all[c] = 0xff
+		if n, err := strconv.ParseUint(string(rune(c)), 16, 8); err == nil {
+			all[c] = byte(n)
+		}
+	}
+	return all
+}()
 
 type parameter struct {
 	name, value []byte
@@ -177,7 +188,7 @@ func (p parameter) storeElement(s *shape, v reflect.Value, path []byte) error {
 }
 
 // A parser would turn a plain carriage return into a line feed.
-var xmlEscapes = &escapes{'<': "&lt;", '>': "&gt;", '&': "&amp;", '\r': "&#xD;"}
+var xmlEscapes = escape.NewTable(map[byte]string{'<': "&lt;", '>': "&gt;", '&': "&amp;", '\r': "&#xD;"})
 
 func (f queryForm) answer(o *output, action, requestID string, result any) {
 	o.put(xmlHead, "<", action, "Response", f.xmlSpace(), ">")

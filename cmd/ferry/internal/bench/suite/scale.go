@@ -47,8 +47,7 @@ type ScaleRow struct {
 	Nodes     int       `json:"nodes"`
 	PerSecond float64   `json:"per_s"`
 	Shards    []float64 `json:"per_s_by_shard"`
-	Ratio     float64   `json:"ratio"`       // to the first row
-	Wanted    float64   `json:"least_ratio"` // always 0; scripts for earlier releases read it
+	Ratio     float64   `json:"ratio"` // to the first row
 }
 
 // IdleCost is what one idle node or replica uses.

@@ -1,9 +1,9 @@
 // Command session records the frames between a node and the Go client that this command is
 // compiled with. It prints one frame per line: ">" from the client, "<" from the node. The
 // node must be without data, the only one of its cluster, and at its newest machine version.
-// Start it with --node one, and from 0ea65b3a on with --message-max 2MiB.
+// Start it with --node one and --message-max 2MiB.
 // Purge a missing queue three times first, so that its log is longer than a new one. Run the
-// command in a checkout of the released build, without the files for later builds:
+// command in a checkout of the released build:
 //
 //	go run ./cmd/ferry/internal/cli/testdata/session ferry://127.0.0.1:7700 > session.txt
 package main
@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -112,9 +113,9 @@ func queues(ctx context.Context, c *client.Conn) {
 		StarvationGuard: 7, GroupFailure: client.GroupPark, GroupBatch: 3, Fair: true, Dedup: time.Hour, DedupCapacity: 10,
 		Breaker: true, DispatchRate: 1000, DispatchBurst: 100,
 	}))
-	must(c.UpdateQueue(ctx, "small", client.QueueSettings{
+	must(c.ChangeQueue(ctx, "small", client.QueueChange{Named: api.AllSettings, Settings: client.QueueSettings{
 		MaxMessages: 2, GroupFailure: client.GroupPark, Fair: true, Dedup: time.Hour, DedupCapacity: 10, Breaker: true,
-	}))
+	}}))
 	must(c.SetTenantWeight(ctx, "small", "acme", 3))
 	must(c.CreateQueue(ctx, "unwanted", client.QueueSettings{}))
 	must(c.DeleteQueue(ctx, "unwanted", client.IfEmpty(), client.IfUnused()))

@@ -23,7 +23,7 @@ func hashing(ctx context.Context, c *client.Conn) {
 		must(c.CreateQueue(ctx, "part-"+weight, client.QueueSettings{}))
 		binding := client.Binding{Source: "parts", Destination: "part-" + weight, Key: weight}
 		must(c.Bind(ctx, binding))
-		must(c.Rebind(ctx, binding))
+		must(c.Internal().Rebind(ctx, binding))
 	}
 	for n := range 6 {
 		key := fmt.Sprint("customer-", n)

@@ -25,7 +25,7 @@ func changes(ctx context.Context, c *client.Conn) {
 	_, err = c.CancelJob(ctx, "pages", "page-1")
 	must(err)
 	time.Sleep(pause) // drops are listed in the order of their times
-	_, err = c.PurgeQueueAndDedupIDs(ctx, "pages")
+	_, err = c.Internal().PurgeQueueAndDedupIDs(ctx, "pages")
 	must(err)
 	_, err = c.Drops(ctx, "pages")
 	must(err)

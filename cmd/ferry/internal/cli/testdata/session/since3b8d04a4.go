@@ -39,7 +39,7 @@ func takes(ctx context.Context, c *client.Conn) {
 	must(err)
 	_, err = c.Settle(ctx, taken[0].Handle.Ack(), taken[1].Handle.Return())
 	must(err)
-	must(c.ChangeQueueOptions(ctx, "tasks", client.OptionsChange{SetLabels: map[string]string{"tier": "1"}}))
+	must(c.Internal().ChangeOptions(ctx, "tasks", client.OptionsChange{SetLabels: map[string]string{"tier": "1"}}))
 	_, err = c.QueueLabels(ctx, "tasks")
 	must(err)
 	_, err = c.TouchQueue(ctx, "tasks")

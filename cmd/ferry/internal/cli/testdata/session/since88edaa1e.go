@@ -29,7 +29,7 @@ func limitedTenant(ctx context.Context, c *client.Conn) {
 }
 
 func keptAlternates(ctx context.Context, c *client.Conn) {
-	_, err := c.ChangeExtrasKeepingAlternates(ctx, []string{"front"}, func(_ *access.Document, x *access.Extras) error {
+	_, err := c.Internal().ChangeExtrasKeepingAlternates(ctx, []string{"front"}, func(_ *access.Document, x *access.Extras) error {
 		x.Policies = append(x.Policies, access.Policy{Vhost: "/shop", Name: "keep", Pattern: "^exports", ApplyTo: "queues",
 			Definition: []byte(`{"keep-rejected":true,"fair":true,"tenant-max-leased":1}`)})
 		return nil

@@ -31,18 +31,18 @@ func waitingRetry(ctx context.Context, c *client.Conn) {
 func summaries(ctx context.Context, c *client.Conn) {
 	_, err := c.Route(ctx, client.Route{Keys: []string{"journal"}, Message: client.Message{Body: []byte("third")}})
 	must(err)
-	for _, err := range c.BuiltInExchanges(ctx, "") {
+	for _, err := range c.Internal().BuiltInExchanges(ctx, "") {
 		must(err)
 	}
-	for _, err := range c.SelectQueues(ctx, "jo", func(q *client.QueueInfo) (bool, error) { return q.Settings.Exclusive, nil }) {
+	for _, err := range c.Internal().SelectQueues(ctx, "jo", func(q *client.QueueInfo) (bool, error) { return q.Settings.Exclusive, nil }) {
 		must(err)
 	}
-	_, err = c.HiddenTotals(ctx)
+	_, err = c.Internal().HiddenTotals(ctx)
 	must(err)
 }
 
 func keptRoutes(ctx context.Context, c *client.Conn) {
-	_, err := c.ChangeExtrasKeepingRoutes(ctx, func(d *access.Document, x *access.Extras) error {
+	_, err := c.Internal().ChangeExtrasKeepingRoutes(ctx, func(d *access.Document, x *access.Extras) error {
 		d.Remove("app")
 		x.Policies = append(x.Policies, access.Policy{Vhost: "/shop", Name: "protect", Pattern: ".*", ApplyTo: "queues", Operator: true,
 			Definition: []byte(`{"drop-dead-letters":false,"dedup-window":"1h","dedup-capacity":100}`)})

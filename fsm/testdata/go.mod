@@ -1,0 +1,2 @@
+// This file keeps the test data out of the module that users download.
+module testdata
