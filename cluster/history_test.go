@@ -264,3 +264,25 @@ func TestHistoryIsBoundedAndIgnoredIfDamaged(t *testing.T) {
 	require.NoError(t, damaged.load(stable))
 	require.Empty(t, damaged.all())
 }
+
+// The first entry of a leader has no time, and a barrier may precede it. So it has another index in each use of a term.
+func TestHistoriesOfTwoUsesOfATermContradictEachOther(t *testing.T) {
+	use := func(first uint64, wallMillis int64) []EntryID {
+		var h history
+		h.add(EntryID{Index: 8, Term: 2, WallMillis: 1, After: 7})
+		h.add(EntryID{Index: first, Term: 3, After: 8})
+		for i := first + 1; i < 3*first; i++ {
+			h.add(EntryID{Index: i, Term: 3, WallMillis: wallMillis, After: i - 1})
+		}
+		return h.all()
+	}
+	contradict := func(a, b []EntryID) bool {
+		return slices.ContainsFunc(a, func(e EntryID) bool { return slices.ContainsFunc(b, e.contradicts) })
+	}
+	for a := uint64(10); a < 14; a++ {
+		require.False(t, contradict(use(a, 2), use(a, 2)))
+		for b := uint64(10); b < 14; b++ {
+			require.True(t, contradict(use(a, 2), use(b, 3)), "first entries %d and %d", a, b)
+		}
+	}
+}
