@@ -61,7 +61,7 @@ func (s *view) splitRouted(message []byte) (address, content []byte, err error) 
 // notification is the notification that a batch or its plan has come to.
 type notification struct {
 	topic   string
-	window  *topic      // which has judged its ID; nil: it has no ID
+	window  *topic      // which has checked its ID; nil: it has no ID
 	id      newID       // without content, because the ID alone decides
 	verdict api.Verdict // of the window
 	kept    bool        // the window has got the ID

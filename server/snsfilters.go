@@ -56,7 +56,7 @@ func (w *definitionWatch) problem(groups []*cluster.Group, fault string, search 
 }
 
 // definitionMarks returns numbers that change with the definitions in the groups. A restored state counts its changes
-// anew, but has other stamps.
+// again, but has other stamps.
 func definitionMarks(groups []*cluster.Group) (all []uint64) {
 	for _, g := range groups {
 		g.View(func(v fsm.View) {

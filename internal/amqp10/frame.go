@@ -129,7 +129,7 @@ func appendHead(b []byte, channel uint16, size int) []byte {
 	return bigEndian.AppendUint16(append(bigEndian.AppendUint32(b, uint32(HeadBytes+size)), HeadBytes/4, 0), channel)
 }
 
-// Delivery is what the transfers of one message have in common. Its ID is also its tag.
+// Delivery has the fields that the transfers of one message share. Its ID is also its tag.
 type Delivery struct {
 	Channel    uint16
 	Handle, ID uint32

@@ -54,7 +54,7 @@ type wire interface {
 	closeChannels()
 	// sendClose sends the last frames. f is nil if the connection has not failed.
 	sendClose(f *failure, requested bool)
-	// sendBlocked tells the client why its publishes wait, or with "" that they go on.
+	// sendBlocked sends the reason why the client's publishes wait, or "" when they go on.
 	sendBlocked(reason string)
 
 	channelCount() int

@@ -65,7 +65,7 @@ type handshake struct {
 // dialogue is the handshake of one protocol, behind its header.
 type dialogue interface {
 	run() (*connection, error)
-	// refuse tells the client why run has failed.
+	// refuse sends the client the cause of run's failure.
 	refuse(*frame.Error)
 }
 

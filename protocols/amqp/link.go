@@ -24,7 +24,7 @@ const (
 // The settle modes that differ from the default.
 const senderSettles, receiverSettlesSecond = 1, 1
 
-// role is what the client does on a link.
+// role is the client's use of a link.
 type role uint8
 
 const (

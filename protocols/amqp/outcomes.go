@@ -153,7 +153,7 @@ func (l *link) TimeOut(queue, _ string, limit time.Duration) {
 	l.submit(func() { l.channel.ReturnOverdue(l.conn.shared.Context, l.releaseUnsettled) })
 }
 
-// releaseUnsettled tells the client that its messages go back.
+// releaseUnsettled notifies the client that its messages return to their queue.
 func (l *link) releaseUnsettled() {
 	s := l.session
 	l.conn.mu.Lock()

@@ -23,7 +23,7 @@ const (
 	volatileQueue = "rabbitmq:volatile-queue"
 )
 
-// checkAttach returns the error for a link that asks for what the door does not serve. own is the door's terminus.
+// checkAttach returns the error for a link that asks for an unsupported feature. own is the door's terminus.
 func checkAttach(attach, own *amqp10.Fields) error {
 	isSource, capabilities := own.Code == amqp10.Source, own.Items[targetCapabilities]
 	if isSource {

@@ -192,7 +192,7 @@ func addWindow(queue string) *remedy.Command {
 	return remedy.Ferry("queue update", queue).Flag("--dedup-window", "5m").Flag("--dedup-capacity", "1000000")
 }
 
-// subscriptionPlace is what the ARN of a subscription names.
+// subscriptionPlace is the topic and the key that the ARN of a subscription names.
 type subscriptionPlace struct {
 	topic, key string
 	bindings   int // of the topic

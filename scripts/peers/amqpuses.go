@@ -53,7 +53,7 @@ func (b *amqpBroker) using(name string) Broker {
 	return &amqpBroker{c: b.c, vhost: b.vhost, quorum: true, use: use}
 }
 
-// furnish declares what the use needs beside its queue.
+// furnish binds the queue of the use, or declares its dead-letter queue.
 func (b *amqpBroker) furnish(ch *amqp.Channel, queue string) error {
 	if b.use.exchange != "" {
 		return ch.QueueBind(queue, queue+".#", b.use.exchange, false, b.use.binding)

@@ -12,7 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A link of AMQP 1.0 is a Channel that only publishes, or has one consumer. Its worker says what it means, so the rules
+// A link of AMQP 1.0 is a Channel that only publishes, or has one consumer. Its worker names each outcome, so the rules
 // of rejects.go and close.go that guess it do not apply.
 //
 // The credit of a link counts transfers. That in the cluster counts unsettled messages, and each change is a log entry.
@@ -29,7 +29,7 @@ type Receiver interface {
 	Deliver(tag uint64, m *client.Delivery, content message.Content, written func()) bool
 }
 
-// demand is what the deliverer knows of a link's consumer. Its mutex guards it.
+// demand is the deliverer's state of a link's consumer. Its mutex guards it.
 type demand struct {
 	receiver Receiver  // nil for AMQP 0-9-1
 	consumer *consumer // nil before it runs
@@ -81,7 +81,7 @@ func awaitChange(ctx context.Context, done <-chan struct{}) error {
 	return awaitAll(ctx, []<-chan struct{}{done})
 }
 
-// ask raises the credit in the cluster to what the link needs. With always it also sends a credit that is unchanged.
+// ask raises the credit in the cluster to the link's need. With always it also sends a credit that is unchanged.
 // The result is closed when the cluster has answered, or is nil.
 func (d *deliverer) ask(always bool) (done <-chan struct{}) {
 	d.mu.Lock()
@@ -166,7 +166,7 @@ func (d *deliverer) returnSurplus() {
 	d.planSurplus()
 }
 
-// Verdict is what the worker of a link says about a message.
+// Verdict is the outcome that the worker of a link gives a message.
 type Verdict uint8
 
 // The verdicts.

@@ -65,7 +65,7 @@ func (s *Server) find(ctx context.Context, query string) (all []binding, digest 
 	return all, v.Get("args"), err
 }
 
-// digest tells bindings apart that differ only in their arguments.
+// digest distinguishes bindings that differ only in their arguments.
 func (b *binding) digest() string {
 	if len(b.arguments) == 0 {
 		return ""
