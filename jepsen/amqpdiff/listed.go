@@ -26,6 +26,8 @@ func Listed() []string {
 	}
 }
 
-// Changed returns the changes that a comparison with the last release avoids, in the words of
-// docs/operations/upgrade.md. A test finds each there.
-func Changed() []string { return nil }
+// limitWaits is a change since the last release, in the words of docs/operations/upgrade.md.
+const limitWaits = "can stay above its length limit"
+
+// Changed returns the changes that a comparison with the last release avoids. A test finds each in the upgrade notes.
+func Changed() []string { return []string{limitWaits} }
