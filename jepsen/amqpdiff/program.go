@@ -188,7 +188,7 @@ func (g *generator) queue(name string) Step {
 	if g.uses("priority") && !quorum && (!limited || g.may(droppedPriority)) {
 		a["x-max-priority"] = 3
 	}
-	if g.uses("single") {
+	if g.uses("single") && (!limited || g.may(limitWaits)) { // a single active consumer often waits, and the limit with it
 		a[single] = true
 	}
 	return Step{Op: "queue", Queue: name, Table: a, AutoDelete: !quorum && g.chance(30) && g.mayDelete()}
@@ -254,7 +254,7 @@ func (g *generator) act(client int) {
 			add(Step{Op: "qos", Count: 1})
 		}
 		add(Step{Op: op, Queue: q.Queue, Label: g.label(), NoAck: noAck, Exclusive: classic && shared && g.chance(10)})
-	case op == "get" && (shared || g.mayDelayConsumer(q)):
+	case op == "get" && (shared || g.may(singleGet)):
 		add(Step{Op: op, Queue: q.Queue, NoAck: holdsOne || g.uses("no ack")})
 	case op == "commit" && g.has("tx"):
 		add(Step{Op: pick(g, "commit", "commit", "commit", "rollback")})
@@ -285,11 +285,6 @@ func (g *generator) act(client int) {
 		add(pick(g, Step{Op: "get", Queue: "missing"}, Step{Op: "bind", Queue: q.Queue, Exchange: "missing"},
 			Step{Op: "queue", Queue: q.Queue, Table: amqp.Table{"x-max-length": 1000}}))
 	}
-}
-
-// mayDelayConsumer reports whether a get may take a message, whose ack a single active consumer then waits for.
-func (g *generator) mayDelayConsumer(q Step) bool {
-	return g.may(singleGet) && (q.Table["x-max-length"] == nil || g.may(limitWaits))
 }
 
 func (g *generator) mayRebind() bool {
