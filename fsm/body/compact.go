@@ -24,6 +24,28 @@ type Range struct {
 // mergeMax is the size up to which segments are merged. Larger ones would be written too often.
 const mergeMax = 32 << 20
 
+// A merge or a check of a file needs its directory in memory once more. With small messages that each have a group,
+// that is most of the file. So merged directories stay within one part in directoryPart of all, or directoryMin.
+const (
+	directoryPart = 16
+	directoryMin  = 1 << 20
+)
+
+// directoryMax returns the size up to which directories are merged.
+func (v *View) directoryMax() uint64 {
+	var all uint64
+	v.segments.Scan(func(_ uint64, x *stored) bool {
+		all += x.keptDirectory()
+		return true
+	})
+	return max(directoryMin, all/directoryPart)
+}
+
+// keptDirectory returns about the size of a directory with only the live records.
+func (x *stored) keptDirectory() uint64 {
+	return uint64(len(x.data)+len(x.attributes)) * x.liveCount / uint64(max(1, x.count))
+}
+
 // Unstored returns the range of entries whose bodies should go to the next new segment. It has the
 // bodies in memory after the index after, up to fileMax bytes. It returns false if there are none.
 //
@@ -47,15 +69,16 @@ func (v *View) Unstored(after, diskSpace, fileMax uint64) (from, until uint64, o
 	if !ok || after > 0 {
 		return from, until, ok
 	}
-	limit := min(sum+max(diskSpace, smallBytes), mergeMax, fileMax)
+	limit, memory := min(sum+max(diskSpace, smallBytes), mergeMax, fileMax), v.directoryMax()
 	v.segments.Reverse(func(_ uint64, x *stored) bool {
 		// By the first condition, a merge at least doubles the file that a body is in, so a body is written
 		// only a few times. Writing a damaged file again may need other nodes, and must not hold up this one.
-		if x.liveBytes > sum || x.liveBytes+sum > limit || x.Damage() != nil {
+		if x.liveBytes > sum || x.liveBytes+sum > limit || x.keptDirectory() > memory || x.Damage() != nil {
 			return false
 		}
 		from = x.first
 		sum += x.liveBytes
+		memory -= x.keptDirectory()
 		return true
 	})
 	return from, until, true
@@ -115,12 +138,13 @@ func (v *View) Sparse(allowed, diskSpace, fileMax uint64) (ranges []Range) {
 	}
 	share := func(i int) float64 { return float64(all[i].waste()) / float64(all[i].size) }
 	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(share(j), share(i)) })
+	memory := v.directoryMax()
 	for _, i := range order {
 		if waste <= allowed/2 { // well below the limit, so that the next few acks do not start another round
 			break
 		}
 		if all[i] != nil && all[i].kept() <= diskSpace {
-			r, freed := takeWithNeighbours(all, i, min(diskSpace, mergeMax, fileMax))
+			r, freed := takeWithNeighbours(all, i, min(diskSpace, mergeMax, fileMax), memory)
 			ranges, waste, diskSpace = append(ranges, r), waste-freed, diskSpace-r.Bytes
 		}
 	}
@@ -137,16 +161,18 @@ const (
 
 // takeWithNeighbours returns a range with the segment all[at], and with its neighbours on both sides as
 // long as they are small or mostly waste. It sets these segments to nil in all, and returns their waste
-// as freed.
-func takeWithNeighbours(all []*stored, at int, limit uint64) (r Range, freed uint64) {
+// as freed. limit bounds the new file, and memory its directory.
+func takeWithNeighbours(all []*stored, at int, limit, memory uint64) (r Range, freed uint64) {
 	r = Range{From: all[at].first, Until: all[at].last, Bytes: all[at].kept()}
+	directory := all[at].keptDirectory()
 	freed, all[at] = all[at].waste(), nil
 	for _, step := range []int{-1, 1} { // to the left, then to the right
 		for i := at + step; i >= 0 && i < len(all) && all[i] != nil; i += step {
 			x := all[i]
-			if x.kept() > max(smallBytes, x.waste()) || r.Bytes+x.kept() > limit {
+			if x.kept() > max(smallBytes, x.waste()) || r.Bytes+x.kept() > limit || directory+x.keptDirectory() > memory {
 				break
 			}
+			directory += x.keptDirectory()
 			r = Range{From: min(r.From, x.first), Until: max(r.Until, x.last), Bytes: r.Bytes + x.kept()}
 			freed, all[i] = freed+x.waste(), nil
 		}
