@@ -8,10 +8,10 @@ import (
 )
 
 // A merge and a check need a second directory in memory, and that of small messages with group keys is most of their file.
-func TestMergesKeepDirectoriesSmall(t *testing.T) {
+func TestDirectoriesOfNewFilesStaySmall(t *testing.T) {
 	const rounds, records = 64, 2000
 	b := newBodies(t, 1)
-	for range rounds {
+	for round := range rounds {
 		b.last++
 		var entry []byte
 		ends := make([]int, records+1)
@@ -25,14 +25,19 @@ func TestMergesKeepDirectoriesSmall(t *testing.T) {
 			b.must(b.store.Add(b.last, uint32(i), entry, ends[i], ends[i+1]-ends[i]))
 		}
 		b.store.Settled(b.last)
-		b.saved()
+		if round >= rounds/3 { // the first save has many entries
+			b.saved()
+		}
+	}
+	if b.store.Len() != rounds*records || b.store.Unsaved() != 0 {
+		t.Fatalf("%d bodies, of which %d bytes are not saved", b.store.Len(), b.store.Unsaved())
 	}
 	segments := b.store.View().Segments()
 	if len(segments) > rounds/2 {
 		t.Errorf("%d files after %d saves", len(segments), rounds)
 	}
 	for _, g := range segments {
-		if size := directoryBytes(g.foot); size > 2<<20 {
+		if size := directoryBytes(g.foot); size > 3*directoryMin {
 			t.Errorf("a new file has a directory of %d bytes", size)
 		}
 	}
@@ -50,7 +55,7 @@ func TestMergesKeepDirectoriesSmall(t *testing.T) {
 	for _, r := range ranges {
 		g, err := v.Write(&b.files, r.From, r.Until)
 		b.must(err)
-		if size := directoryBytes(g.foot); size > 2<<20 {
+		if size := directoryBytes(g.foot); size > 2*directoryMin {
 			t.Errorf("a rewritten file has a directory of %d bytes", size)
 		}
 	}

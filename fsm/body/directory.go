@@ -38,6 +38,9 @@ type directory struct {
 
 const markEvery = 32
 
+// memory returns the size of the directory, without its marks.
+func (d *directory) memory() uint64 { return uint64(len(d.data) + len(d.attributes)) }
+
 // cursor is a position between two records.
 type cursor struct {
 	index    uint64 // of the record before it

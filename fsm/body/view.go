@@ -1,7 +1,9 @@
 package body
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -128,13 +130,31 @@ func (v *View) each(from, until uint64, visit func(index uint64, position uint32
 // Write writes the bodies of the entries from..until to a new segment. It returns nil if there
 // are none.
 func (v *View) Write(files Files, from, until uint64) (*Segment, error) {
+	g, _, err := v.write(files, from, until, math.MaxUint64)
+	return g, err
+}
+
+var errDirectoryFull = errors.New("the directory is full")
+
+// write is like Write, but ends the segment before an entry in memory once its directory is above directoryMax. It
+// returns the end of the range that it has written.
+func (v *View) write(files Files, from, until, directoryMax uint64) (g *Segment, end uint64, err error) {
+	inMemory, _, _ := v.blocks.Min()
 	// The name is "", because it is not known before the content is written.
-	return writeSegment(files, segmentMagic, "", func(w *segmentWriter) error {
-		if err := v.each(from, until, w.add); err != nil {
+	g, err = writeSegment(files, segmentMagic, "", func(w *segmentWriter) error {
+		err := v.each(from, until, func(index uint64, position uint32, data []byte) error {
+			if d := &w.directory; index > max(inMemory, d.end.index) && d.memory() > directoryMax {
+				until = index - 1
+				return errDirectoryFull
+			}
+			return w.add(index, position, data)
+		})
+		if err != nil && !errors.Is(err, errDirectoryFull) {
 			return fmt.Errorf("write bodies of %d to %d: %w", from, until, err)
 		}
 		return nil
 	})
+	return g, until, err
 }
 
 // Segments returns the segments that have live bodies.
@@ -172,7 +192,7 @@ func (v *View) Save(files Files, diskSpace, fileMax uint64, adopt func(g *Segmen
 		if !ok {
 			return all, nil
 		}
-		g, err := v.Write(files, from, until)
+		g, until, err := v.write(files, from, until, 2*v.directoryMax()) // merged files may take half of that
 		if err == nil && g != nil {
 			err = adopt(g, from, until)
 		}
