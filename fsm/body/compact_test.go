@@ -40,6 +40,9 @@ func TestDirectoriesOfNewFilesStaySmall(t *testing.T) {
 		if size := directoryBytes(g.foot); size > 3*directoryMin {
 			t.Errorf("a new file has a directory of %d bytes", size)
 		}
+		if unused := cap(g.attributes) - len(g.attributes); unused > 8<<10 {
+			t.Errorf("a directory has %d unused bytes", unused)
+		}
 	}
 
 	for index := uint64(1); index <= b.last; index++ {

@@ -2,6 +2,7 @@ package body
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -171,6 +172,7 @@ func (s *segmentWriter) finish() (*Segment, error) {
 	if n := max(len(d.data), len(d.attributes)); uint64(n) > math.MaxUint32 {
 		return nil, fmt.Errorf("%w: directory of %d bytes", ErrSegment, n)
 	}
+	d.data, d.attributes = bytes.Clone(d.data), bytes.Clone(d.attributes) // append has left up to a quarter unused
 	g := d.segment(s.magic, s.sums)
 	for _, b := range g.tail() {
 		if _, err := s.w.Write(b); err != nil {
