@@ -43,7 +43,7 @@ func (v *View) directoryMax() uint64 {
 
 // keptDirectory returns about the size of a directory with only the live records.
 func (x *stored) keptDirectory() uint64 {
-	return x.memory() * x.liveCount / uint64(max(1, x.count))
+	return x.Memory() * x.liveCount / uint64(max(1, x.count))
 }
 
 // Unstored returns the range of entries whose bodies should go to the next new segment. It has the

@@ -38,8 +38,8 @@ type directory struct {
 
 const markEvery = 32
 
-// memory returns the size of the directory, without its marks.
-func (d *directory) memory() uint64 { return uint64(len(d.data) + len(d.attributes)) }
+// Memory returns the size of the directory, without its marks.
+func (d *directory) Memory() uint64 { return uint64(len(d.data) + len(d.attributes)) }
 
 // cursor is a position between two records.
 type cursor struct {

@@ -143,7 +143,7 @@ func (v *View) write(files Files, from, until, directoryMax uint64) (g *Segment,
 	// The name is "", because it is not known before the content is written.
 	g, err = writeSegment(files, segmentMagic, "", func(w *segmentWriter) error {
 		err := v.each(from, until, func(index uint64, position uint32, data []byte) error {
-			if d := &w.directory; index > max(inMemory, d.end.index) && d.memory() > directoryMax {
+			if d := &w.directory; index > max(inMemory, d.end.index) && d.Memory() > directoryMax {
 				until = index - 1
 				return errDirectoryFull
 			}

@@ -31,6 +31,7 @@ const (
 	buffersFit       = 4
 	bufferMin        = 1 << 20
 	shortCachePart   = 128 // of the memory limit
+	heapSlackPart    = 4   // of the heap that is left
 
 	// The logs in memory share one part in logsPart of the memory limit. A snapshot is due at a quarter
 	// of a log's limit, and an eighth stays behind it.
@@ -73,6 +74,13 @@ func (s *Share) Cache(alone int64) int64 {
 		alone = min(alone, s.of.Memory/shortCachePart)
 	}
 	return s.Buffer(alone)
+}
+
+// HeapSlack returns the memory that a replica may keep although a write to the disk would free it. A full heap has
+// little, or that memory would take the room of the small queues.
+func (s *Share) HeapSlack() int64 {
+	left := s.of.decision.Load().heap.idsLeft
+	return max(left/heapSlackPart/int64(max(1, s.of.Replicas())), s.of.Memory/shortCachePart)
 }
 
 // Sizes returns the present sizes. They change when replicas join and leave, and with the free disk space.

@@ -195,14 +195,16 @@ func (cp *compactor) nextRound(v *body.View) []body.Range {
 }
 
 // snapshotsWaste reports whether a new snapshot would help to free much space. Old snapshots may name files
-// whose messages were consumed or deleted since, or contain all their bodies instead of naming files.
+// whose messages were consumed or deleted since, or contain all their bodies instead of naming files. They also
+// keep the directories of those files in memory.
 func (cp *compactor) snapshotsWaste() bool {
 	snapshots, err := cp.Snapshots.List()
 	if err != nil {
 		return false // the next snapshot returns the error
 	}
 	files := cp.stateFiles()
-	return cp.files.wasted(snapshots, files) > cp.allowedWaste(files.size(), snapshotsShare)
+	disk, memory := cp.files.wasted(snapshots, files)
+	return disk > cp.allowedWaste(files.size(), snapshotsShare) || memory > cp.Share.HeapSlack()
 }
 
 // repair rewrites damaged files, and gets the damaged records from other nodes. A file counts as repaired
