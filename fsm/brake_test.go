@@ -196,15 +196,17 @@ func TestALoweredLimitWaitsForTheEndOfTheBrake(t *testing.T) {
 }
 
 func TestABrakeStopsATrimThatHasBegun(t *testing.T) {
-	d := newBrakeDriver(t, 10, "q")
-	d.publish("q", 2*evictionsMax)
-	d.setRules("q", api.QueueRules{MaxReady: api.LimitOf(20)})
-	d.step(0, slowBrake)
-	require.EqualValues(t, evictionsMax, d.queue("q.dlq").Ready)
-	require.False(t, d.due())
-	d.step(brakeMillis)
-	d.step(0)
-	require.EqualValues(t, 20, d.queue("q").Ready)
+	for version, letters := range map[command.Version]int{10: evictionsMax, 11: 2048} {
+		d := newBrakeDriver(t, version, "q")
+		d.publish("q", 2*letters)
+		d.setRules("q", api.QueueRules{MaxReady: api.LimitOf(20)})
+		d.step(0, slowBrake)
+		require.EqualValues(t, letters, d.queue("q.dlq").Ready)
+		require.False(t, d.due())
+		d.step(brakeMillis)
+		d.step(0)
+		require.EqualValues(t, 20, d.queue("q").Ready)
+	}
 }
 
 func TestRoutineTrimsAndDeletingLimitsNeverWait(t *testing.T) {

@@ -330,3 +330,6 @@ func (v Version) RanksConsumers() bool { return v >= VersionConsumerPriorities }
 
 // DelaysFIFOGroups reports whether a new message in a FIFO queue of SQS waits for the delayed messages of its group.
 func (v Version) DelaysFIFOGroups() bool { return v >= 11 }
+
+// TrimsInSmallSteps reports whether a length limit makes fewer dead letters in one entry than it may delete messages.
+func (v Version) TrimsInSmallSteps() bool { return v >= 11 }

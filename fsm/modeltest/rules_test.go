@@ -270,8 +270,11 @@ func (m *Model) trim(q *queue, deliver func(*queue)) {
 	if limit := q.options.rules.MaxReady; m.limitsTrims(q) && limit.Set && int(q.readyUse().messages)-q.arrived > 2*int(limit.Max)+1 {
 		q.arrived = 0
 	}
-	before := m.work.trimmed
-	for ; q.overfull() && m.work.trimmed < m.bounds.Evictions+m.arrived; m.work.trimmed++ {
+	before, step := m.work.trimmed, m.bounds.Evictions
+	if m.version.TrimsInSmallSteps() && !q.dropsDead(api.DeathOverflow) {
+		step = min(step, 2048)
+	}
+	for ; q.overfull() && m.work.trimmed < step+m.arrived; m.work.trimmed++ {
 		if q.arrived == 0 && m.limitsTrims(q) {
 			break
 		}
