@@ -54,7 +54,8 @@ func NewConn(nc net.Conn, opts ConnOptions) *Conn {
 		gone: make(chan struct{}),
 		done: make(chan struct{}),
 	}
-	if c.out.pipe = c.pipe; c.pipe != nil {
+	c.out.pipe = c.pipe
+	if c.pipe != nil {
 		c.pipe.in.unchecked.Store(true)
 	}
 	now := time.Now()

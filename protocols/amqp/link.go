@@ -181,7 +181,8 @@ func (l *link) open(attach, own *amqp10.Fields) {
 	err = cmp.Or(err, attach.Err, own.Err)
 	answer := [len(attach.Items)]amqp10.Value{amqp10.String(l.name), amqp10.Uint(l.handle), amqp10.Bool(!l.role.sends()),
 		attach.Items[attachSenderMode], attach.Items[attachReceiverMode], attach.Items[attachSource], attach.Items[attachTarget]}
-	if answer[l.ownTerminus()] = nil; err == nil {
+	answer[l.ownTerminus()] = nil
+	if err == nil {
 		answer[l.ownTerminus()] = own.Code.With(own.Items[:]...)
 	}
 	if l.role.sends() {

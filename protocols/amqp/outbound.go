@@ -39,7 +39,8 @@ func (l *link) openSource(ctx context.Context, attach, source *amqp10.Fields) (e
 	l.out.settled = attach.Uint(attachSenderMode, 0) == senderSettles
 	l.out.sizeMax, _ = attach.Items[attachSizeMax].Uint()
 	// Java's libraries ask for a failure, which at each deploy would hit all that they have prefetched.
-	if source.Items[sourceDefaultOutcome] = released; l.role == getsResponses {
+	source.Items[sourceDefaultOutcome] = released
+	if l.role == getsResponses {
 		return nil
 	}
 	m := frame.BasicConsume{NoAck: l.out.settled}

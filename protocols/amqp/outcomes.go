@@ -40,7 +40,8 @@ func outcomeOf(state amqp10.Value) (*basic.Outcome, error) {
 		why := amqp10.FieldsOf(f.Items[0])
 		o.Verdict, o.Text = basic.Rejected, strings.Trim(why.Text(0)+": "+why.Text(1), ": ")
 	case amqp10.Modified:
-		if o.Verdict = basic.Released; f.Bool(modifiedNotHere) {
+		o.Verdict = basic.Released
+		if f.Bool(modifiedNotHere) {
 			o.Verdict = basic.Rejected
 		} else if f.Bool(modifiedFailed) {
 			o.Verdict = basic.Failed

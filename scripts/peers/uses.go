@@ -116,7 +116,8 @@ func (b *bench) work(r *Row, size int) error {
 	r.spent(b.c, u)
 	cancel()
 	wait()
-	if r.Errors = confirms.errors.Load(); r.Messages == 0 {
+	r.Errors = confirms.errors.Load()
+	if r.Messages == 0 {
 		return fmt.Errorf("nothing was delivered, and %d publishes failed", r.Errors)
 	}
 	return nil

@@ -120,7 +120,8 @@ func (p *publisher) publish(route *client.Route, mandatory bool) error {
 	p.link.Inflow.Add(m.bytes, 0)
 	if err := p.link.Client.RouteAsync(p.link.Context, *route, m.done); err != nil {
 		failure := p.errorOf(m, err)
-		if p.answer(m, err); p.outcomes == nil { // a link gets it in its turn
+		p.answer(m, err)
+		if p.outcomes == nil { // a link gets it in its turn
 			return failure
 		}
 	}
@@ -157,7 +158,8 @@ func (p *publisher) answer(m *publication, err error) {
 			m.sendBack(p.link)
 		}
 	case errors.Is(err, client.ErrRefused):
-		if m.refusal = client.ErrRefused; p.outcomes != nil { // a link names the cause
+		m.refusal = client.ErrRefused
+		if p.outcomes != nil { // a link names the cause
 			m.refusal = err
 		}
 	case p.outcomes != nil && !channel.ErrorOf(p.errorOf(m, err)).Hard():
