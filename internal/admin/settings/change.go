@@ -249,9 +249,10 @@ type Update struct {
 // Plan checks the change of a queue, and counts what it would delete now.
 func (c Change) Plan(ctx context.Context, conn *client.Conn, was *client.QueueInfo) (*Update, error) {
 	var made NewLetters
+	c, notes := c.withImplied(was)
 	u, err := c.PlanPart(ctx, conn, was, &made)
 	if err == nil {
-		u.Losses = append(u.Losses, made.Warnings(ctx, conn)...)
+		u.Losses, u.Notes = append(u.Losses, made.Warnings(ctx, conn)...), append(u.Notes, notes...)
 	}
 	return u, err
 }
