@@ -205,6 +205,8 @@ func (c *Conn) replayTarget(ctx context.Context, source string, o *ReplayOptions
 		err = errorf(api.CodeInvalid, "replay into", o.To, "this is a history, which is only read")
 	} else if err == nil && to.DeadLetter == "" {
 		err = errorf(api.CodeInvalid, "replay into", o.To, "a dead-letter queue is filled by the system only")
+	} else if err == nil && o.As != "" && o.As != source && !h.Settings.Exchange { // an SNS subscription may lack its queue
+		_, err = c.Queue(ctx, o.As)
 	}
 	return request, to.Replay, err
 }
@@ -218,7 +220,7 @@ func (c *Conn) replayRange(ctx context.Context, request *api.ReplayRequest, part
 	case in.CutMs != 0:
 		return in, incomplete(request.History, "it reaches back only to %v", Moment{in.CutMs})
 	default:
-		return in, incomplete(request.History, "it lacks %s, which were deleted or not kept", api.Count(in.Missing, "message"))
+		return in, incomplete(request.History, "it lacks %s (deleted or not kept)", api.Count(in.Missing, "message"))
 	}
 }
 

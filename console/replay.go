@@ -162,7 +162,7 @@ func (t *task) askRange(f *form.Form, h historyRow) {
 		form.Field{Name: "since", Label: "Since", Placeholder: "the oldest message",
 			Help: "an age like 3h, or a time like 2027-01-09T14:00:00Z; the history reaches back " + h.Reaches()},
 		form.Field{Name: "until", Label: "Until", Placeholder: "now", Listed: []string{keep.UntilSubscribed},
-			Help: "likewise, or “" + keep.UntilSubscribed + "” for the messages that the queue has never got"},
+			Help: "likewise, or “" + keep.UntilSubscribed + "” for the messages that the queue missed at first"},
 		form.Field{Name: "partial", Label: "Accept an incomplete range", Kind: form.Switch, Help: "replay the rest if the history lacks messages"})
 }
 

@@ -458,7 +458,7 @@ paths:
         - {name: as, in: query, schema: *text, description: "The queue whose bindings, filter and form apply. The default is that of to."}
         - {name: all, in: query, schema: *boolean, description: "Select every message, whatever the bindings and filters are."}
         - {name: since, in: query, schema: *text, description: "An age such as 3h, or a time such as 2027-01-09T14:00:00Z. The default is the oldest message."}
-        - {name: until, in: query, schema: *text, description: "Like since, and not included. The default is now. The word subscribed selects the messages that the queue has never got."}
+        - {name: until, in: query, schema: *text, description: "Like since, and not included. The default is now. The word subscribed selects the messages that the queue missed at first."}
         - {name: id, in: query, schema: *text, description: "Only the message with this ID, in place of a range."}
         - {name: rate, in: query, schema: {type: integer, minimum: 0, maximum: 2147483647}, description: Messages per second; 0 is no limit.}
         - {name: partial, in: query, schema: *boolean, description: Accept a range that the history does not have in full. Otherwise that gives 409 conflict.}

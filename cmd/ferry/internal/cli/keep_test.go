@@ -69,6 +69,7 @@ func TestReplayCountsPublishesAndNamesWhatIsInItsWay(t *testing.T) {
 		"replay jobs --since 1h --until 2h":    "is not after its beginning",
 		"replay jobs --to jobs.history":        "this is a history",
 		"replay jobs --to nowhere":             `there is no queue "nowhere"`,
+		"replay jobs --as nowhere":             `there is no queue "nowhere"`,
 		"replay jobs --cancel":                 "none is unfinished",
 		"replay jobs --id 0-1-0":               "has no message 0-1-0",
 		"replay jobs --all --until subscribed": "all messages are selected",
@@ -91,8 +92,8 @@ func TestReplayAsInTheManual(t *testing.T) {
 			x.ok(command)
 		}
 	}
-	require.Equal(t, "resize\n", x.ok("consume jobs --count 1"))
-	for _, queue := range []string{"invoices", "invoices-earlier"} {
+	require.Equal(t, "resize\n", x.ok("consume images --count 1"))
+	for _, queue := range []string{"billing", "billing-earlier"} {
 		require.Contains(t, x.ok("queue show "+queue+" -o json"), `"ready":1,`)
 	}
 }

@@ -34,7 +34,7 @@ func (a *app) replay() *cobra.Command {
 	f.StringVar(&o.As, "as", "", "`queue` whose bindings, filter and form apply (default: that of --to)")
 	f.BoolVar(&o.All, "all", false, "select every message, whatever the bindings and filters are")
 	since := f.String("since", "", "`time` of the first message (default: the oldest)")
-	until := f.String("until", "", "`time` before which the range ends (default: now); or subscribed, for the messages that the queue has never got")
+	until := f.String("until", "", "`time` before which the range ends (default: now); or subscribed, for the messages that the queue missed at first")
 	id := f.String("id", "", "replay only the message with this `ID`")
 	f.IntVar(&o.Rate, "rate", 0, "messages per second; 0: no limit")
 	f.BoolVar(&o.Partial, "partial", false, "accept a range that the history does not have in full")
