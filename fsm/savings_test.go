@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -159,5 +160,62 @@ func TestRetriesTakeNoMoreOfTheBacklogLimitWhenTheyAreReadyAgain(t *testing.T) {
 		require.EqualValues(t, messages, w.queue("q").Ready)
 		require.Less(t, w.s.MessageMemory(), 3*untried)
 		require.NoError(t, w.s.Check())
+	}
+}
+
+// An empty queue takes any batch, so no hold leaves room for its letters, and they are too few to be packed.
+func TestLettersThatDieTogetherInSmallQueuesDoNotGrow(t *testing.T) {
+	const queues, each = 100, 200
+	w := newBrokenWorker(t, command.VersionCurrent, historyMax)
+	w.unchecked = true
+	for i := range queues {
+		w.ok(&command.QueueCreate{OpHeader: w.op(), Queue: fmt.Sprint(i), Settings: api.QueueSettings{TTLMs: 1000, ExpiredDead: true}})
+		w.publish(fmt.Sprint(i), each)
+	}
+	w.s.work = work{}
+	waiting := heap()
+	w.lease += 2000
+	for range queues * each / dueMax {
+		w.do()
+	}
+	w.do()
+	w.s.work = work{}
+	require.EqualValues(t, each, w.queue("99.dlq").Ready)
+	dead := heap()
+	require.Less(t, (int64(dead)-int64(waiting))/(queues*each), int64(deathBytes/4))
+
+	restored := copyOf(t, w.s)
+	require.Less(t, (int64(heap())-int64(dead))/(queues*each), int64(messageBytes+deathBytes/4), "after a restart")
+	require.Equal(t, w.s.Hash(), restored.Hash())
+}
+
+func TestLettersShareTheirDeathOnlyIfNoFieldDiffers(t *testing.T) {
+	letter := func() *more { return &more{death: &death{}} }
+	for _, part := range []func(*more) any{
+		func(x *more) any { return x }, func(x *more) any { return x.death }, func(x *more) any { return &x.death.Death },
+	} {
+		for field := range reflect.TypeOf(part(letter())).Elem().Fields() {
+			if field.Name == "death" || field.Anonymous {
+				continue
+			}
+			var shared sharedDeath
+			first, other := shared.of(letter()), letter()
+			require.Same(t, first, shared.of(letter()))
+			value := reflect.ValueOf(part(other)).Elem().FieldByIndex(field.Index)
+			switch v := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem(); v.Kind() {
+			case reflect.Slice:
+				v.Set(reflect.MakeSlice(field.Type, 1, 1))
+			case reflect.Pointer:
+				v.Set(reflect.New(field.Type.Elem()))
+			case reflect.String:
+				v.SetString("x")
+			case reflect.Bool:
+				v.SetBool(true)
+			default:
+				v.Set(reflect.ValueOf(1).Convert(field.Type))
+			}
+			require.Same(t, other, shared.of(other), field.Name)
+			require.NotSame(t, other, shared.of(letter()), field.Name)
+		}
 	}
 }
