@@ -86,13 +86,19 @@ func namedLike(p access.Policy) func(access.Policy) bool {
 	}
 }
 
-// leftToOthers returns the test for the queues and exchanges that For leaves out. x has the policies afterwards.
-func (f Former) leftToOthers(x *access.Extras) func(native string, labels map[string]string, isExchange bool) bool {
+// ownChange returns all forms of the policies that For has chosen. x has the policies afterwards.
+func (f Former) ownChange(x *access.Extras) change {
 	own := change{policies: slices.Concat(f.stored.Policies, x.Policies)}
 	for _, c := range f.unfinished {
 		own.policies = append(own.policies, c.policies...)
 	}
 	own.policies = slices.DeleteFunc(own.policies, func(p access.Policy) bool { return f.own != nil && !f.own(p) })
+	return own
+}
+
+// leftToOthers returns the test for the queues and exchanges that For leaves out.
+func (f Former) leftToOthers(x *access.Extras) func(native string, labels map[string]string, isExchange bool) bool {
+	own := f.ownChange(x)
 	return func(native string, labels map[string]string, isExchange bool) bool {
 		return f.isUnfinished(native, labels, isExchange) && !f.concerns(own, native, labels, isExchange)
 	}

@@ -1,0 +1,4 @@
+package declaration
+
+// UpdateTo lets a test pass policies that are outdated.
+var UpdateTo = updateAllTo
