@@ -77,6 +77,16 @@ func (n *fakeNode) run(code int, in string, args ...string) ran {
 	return r
 }
 
+// firstQuery returns the body of the first query of a kind. One of another kind can arrive first.
+func (n *fakeNode) firstQuery(kind string) []byte {
+	n.t.Helper()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	i := slices.IndexFunc(n.queries, func(q transport.Query) bool { return q.Kind == kind })
+	require.GreaterOrEqual(n.t, i, 0, "no query %s", kind)
+	return n.queries[i].Body
+}
+
 // fakeNodeConn is one connection to a fakeNode.
 type fakeNodeConn struct {
 	n        *fakeNode

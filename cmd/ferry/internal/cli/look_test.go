@@ -38,7 +38,7 @@ func TestBrowse(t *testing.T) {
 	require.Contains(t, lines[2], "2100-01-01T00:00:00Z")
 	require.Contains(t, lines[3], "bad data")
 	var q transport.BrowseQuery
-	require.NoError(t, q.Decode(n.queries[0].Body))
+	require.NoError(t, q.Decode(n.firstQuery(transport.QueryBrowse)))
 	require.Equal(t, transport.BrowseQuery{
 		Queue: "orders", Limit: 1000, States: api.StatesOf(api.MessageReady, api.MessageScheduled),
 		HeaderKey: "k", HeaderValue: "v", GroupKey: "g", Tenant: "t", OlderThanMs: 60_000, YoungerThanMs: 3_600_000}, q)
@@ -157,6 +157,6 @@ func TestTrace(t *testing.T) {
 	require.Len(t, v.Events, 3)
 	require.Equal(t, "abcd0000000000000000000000000000", v.Events[1].Session)
 	var q transport.TraceQuery
-	require.NoError(t, q.Decode(n.queries[0].Body))
+	require.NoError(t, q.Decode(n.firstQuery(transport.QueryTimeline)))
 	require.Equal(t, transport.TraceQuery{Index: 17, Position: 3}, q)
 }
