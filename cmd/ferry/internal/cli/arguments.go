@@ -249,8 +249,3 @@ func isOutOfRange(kind, text string) bool {
 	}
 	return !errors.Is(err, strconv.ErrSyntax)
 }
-
-// words makes a shell complete the value of a flag.
-func words(c *cobra.Command, flag string, all []string) {
-	_ = c.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(all, cobra.ShellCompDirectiveNoFileComp))
-}

@@ -46,7 +46,7 @@ func (a *app) bench() *cobra.Command {
 	f.StringVar(&o.Queue, "queue", "", "existing queue to use (default: a new one, deleted at the end)")
 	f.TextVar(&o.Durability, "durability", api.DurabilityDisk, "`kind` of the new queue: disk or memory")
 	f.StringSliceVar(&o.Shards, "shard", nil, "load these shards or families, each in a new queue; the connections take them in turn")
-	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(load.Workloads(), cobra.ShellCompDirectiveNoFileComp))
+	words(c, "workload", load.Workloads())
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runBench(cmd.Context(), o) }
 	c = a.remote(c)
 	c.AddCommand(a.benchSuite(), a.benchDoors(), a.benchSchedules(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth(), a.benchScale())

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/admin/settings"
@@ -59,6 +60,27 @@ func namesOfArgument(c *cobra.Command, word string) []lister {
 		return namesOfGroup[c.Parent().Name()]
 	}
 	return namesOfWord[word]
+}
+
+// wordsKey is the annotation of a flag that has the values which a shell offers.
+const wordsKey = "words"
+
+// words makes a shell complete the value of a flag.
+func words(c *cobra.Command, flag string, all []string) {
+	_ = c.Flags().SetAnnotation(flag, wordsKey, all)
+}
+
+// addCompletions registers the completions of a command if a shell asks for them. Cobra never frees them.
+func addCompletions(a *app, c *cobra.Command) {
+	if len(a.args) == 0 || (a.args[0] != cobra.ShellCompRequestCmd && a.args[0] != cobra.ShellCompNoDescRequestCmd) {
+		return
+	}
+	c.Flags().VisitAll(func(f *pflag.Flag) {
+		if all, ok := f.Annotations[wordsKey]; ok {
+			_ = c.RegisterFlagCompletionFunc(f.Name, cobra.FixedCompletions(all, cobra.ShellCompDirectiveNoFileComp))
+		}
+	})
+	completeNames(a, c)
 }
 
 // completeNames makes a shell complete the arguments and flags of a command that connects to a cluster.

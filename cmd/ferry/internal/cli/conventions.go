@@ -24,7 +24,7 @@ func applyConventions(a *app, c *cobra.Command) {
 	c.Flags().VisitAll(acceptUnits)
 	a.acceptVhost(c)
 	a.explainMissing(c)
-	completeNames(a, c)
+	addCompletions(a, c)
 	for _, sub := range c.Commands() {
 		applyConventions(a, sub)
 	}

@@ -61,9 +61,9 @@ func (a *app) jepsenRun() *cobra.Command {
 	f.StringVar(&o.Binary, "ferry", "", "program to test (default: this one)")
 	f.StringVar(&o.Old, "old-ferry", "", "program with which the run \"upgrade\" begins (default: this one, kept at the previous machine version)")
 	f.StringVar(&o.Dir, "dir", "", "directory of the report (default: jepsen-SEED)")
-	_ = c.RegisterFlagCompletionFunc("nemesis", cobra.FixedCompletions(jepsen.NemesisNames(), cobra.ShellCompDirectiveNoFileComp))
-	_ = c.RegisterFlagCompletionFunc("set", cobra.FixedCompletions(jepsen.SetNames(), cobra.ShellCompDirectiveNoFileComp))
-	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(jepsen.WorkloadNames(), cobra.ShellCompDirectiveNoFileComp))
+	words(c, "nemesis", jepsen.NemesisNames())
+	words(c, "set", jepsen.SetNames())
+	words(c, "workload", jepsen.WorkloadNames())
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runJepsen(cmd.Context(), o) }
 	return c
 }

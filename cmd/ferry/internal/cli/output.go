@@ -34,7 +34,7 @@ func (a *app) formatted(c *cobra.Command) *cobra.Command {
 		}
 		return run(cmd, args)
 	}
-	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{outputTable, outputJSON}, cobra.ShellCompDirectiveNoFileComp))
+	words(c, "output", []string{outputTable, outputJSON})
 	return c
 }
 

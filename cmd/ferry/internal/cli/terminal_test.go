@@ -146,3 +146,16 @@ func TestCompletionOffersOnlyNamesThatMeanNothingToAShell(t *testing.T) {
 	n.replies[transport.QueryQueues] = transport.QueueList{Queues: []api.QueueInfo{{Name: "$HOME"}, {Name: "a\nb"}, {Name: "fine"}}}
 	require.Equal(t, "fine", completions(t, n.url, "consume "))
 }
+
+// Cobra keeps the completions of flags in a global map, and with them all commands. Tests run thousands in one process.
+func TestOnlyAShellsRequestRegistersCompletions(t *testing.T) {
+	for first, want := range map[string]bool{"queue": false, "__complete": true, "__completeNoDesc": true} {
+		a := &app{args: []string{first}, Streams: Streams{Env: func(string) (string, bool) { return "", false }}}
+		c, _, err := a.root().Find([]string{"queue", "create"})
+		require.NoError(t, err)
+		for _, flag := range []string{"output", "retry", "dead-letter-to"} {
+			_, registered := c.GetFlagCompletionFunc(flag)
+			require.Equal(t, want, registered, "%s --%s", first, flag)
+		}
+	}
+}
