@@ -6,7 +6,7 @@
 #   test            files without a tag, outside the packages of the harness and the aids, with -short
 #   test-race       the same and the aids with the race detector, except cluster, fsm and design; then
 #                   the long tests without it
-#   test-race-long  all of those with the race detector, like the next two; nightly
+#   test-race-long  all of those with the race detector, like the next two, and the data of releases; nightly
 #   test-e2e        files with the tag e2e, in any package: real nodes, signals, small disks
 #   test-tools      the packages of the harness; nightly. A file there has the tag tools if it needs root
 #                   or real nodes
@@ -41,10 +41,13 @@ long_tests_of() {
 		END { for (file in whole) printf "%s", all[file] }' "$@" | sort -u | paste -sd '|' -))\$"
 }
 
+# The tests that open the folders and backups of all releases.
+old_data='^Test(TwoOfThree)?Released(DataFolders|Backup)'
+
 # Runs the tests of the files with the tag e2e, and not the other tests of their packages.
 e2e() {
 	list=$(files '*_test.go' | grep -v '^jepsen/overload/' | xargs grep -l '^//go:build .*e2e')
-	race_tests -tags e2e -p 1 -parallel $at_once -run "$(tests_of $list)" $(packages_of $list)
+	race_tests -tags e2e -p 1 -parallel $at_once -run "$(tests_of $list)" -skip "$old_data" $(packages_of $list)
 }
 
 # faults SET NEMESES: short runs of the fault suite.
@@ -88,12 +91,15 @@ test-race-long)
 	names=$(awk -F '[ (]' '/^func / { name = $2 } /t.Skip\("long"\)/ { print name }' $list | paste -sd '|' -)
 	part sequential tests -p $at_once -run "^($names)\$" $(packages_of $list)
 	part tests race_tests -p $((at_once - 1)) -skip "^($names)\$" $(packages -v)
+	part old-data race_tests -tags e2e -parallel $at_once -run "$old_data" ./cmd/ferry/internal/cli
 	;;
 test-e2e)
 	require_lab
 	require "root, or sudo without a password" sh -c '[ "$(id -u)" = 0 ] || sudo -n true'
 	part build build
 	part tests e2e
+	# The race detector would make these take most of the time, so test-race-long has them with it.
+	part old-data tests -tags e2e -parallel $at_once -run "$old_data" ./cmd/ferry/internal/cli
 	# The nodes under test are other processes. With -race the clients would be too slow to overload
 	# them, and would be closed as readers that stall.
 	part overloads tests -tags e2e ./jepsen/overload
