@@ -82,6 +82,7 @@ func startHTTP(c *config.Config, sec *security, s sources, log *slog.Logger) (*h
 	return h, nil
 }
 
+// stop waits a moment for running requests, and then closes their connections. That is no failure of the node.
 func (h *httpServer) stop() error {
 	if h.server == nil {
 		return nil
@@ -89,8 +90,8 @@ func (h *httpServer) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), httpStopTimeout)
 	defer cancel()
 	err := h.server.Shutdown(ctx)
-	if err != nil {
-		err = errors.Join(err, h.server.Close())
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = h.server.Close()
 	}
 	<-h.done
 	return err

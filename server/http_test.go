@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -117,4 +118,23 @@ func TestTheAPIPortBringsTheConsoleToNoFurtherNetwork(t *testing.T) {
 	for address, want := range map[string]bool{":7702": true, "0.0.0.0:7702": true, "10.0.0.1:7702": true, "10.1.0.1:7702": false, "127.0.0.1:7702": false} {
 		require.Equal(t, want, apiHasConsole(&config.Config{HTTP: address, API: "10.0.0.1:7703"}), address)
 	}
+}
+
+// Browsers connect before they need to, and Go's server waits 5 s for the first request of such a connection.
+func TestAnUnusedConnectionDoesNotFailAStop(t *testing.T) {
+	t.Parallel()
+	c := config.Default()
+	c.HTTP, c.Data = "127.0.0.1:0", t.TempDir()
+	h, err := startHTTP(c, &security{}, sources{access: httpAccess{c, nil}}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	unused, err := net.Dial("tcp", h.addr)
+	require.NoError(t, err)
+	defer unused.Close()
+	r, err := http.Get("http://" + h.addr + livePath) // so the first connection is accepted
+	require.NoError(t, err)
+	require.NoError(t, r.Body.Close())
+
+	require.NoError(t, h.stop())
+	_, err = unused.Read(make([]byte, 1))
+	require.Error(t, err)
 }
