@@ -16,8 +16,8 @@ func TestDesignerWarnsByTheFigureOfThreeZonesUnlessOneIsGiven(t *testing.T) {
 	page := func(load string) string { return request(c, "design?handler=1ms&"+load, nil).Body.String() }
 
 	assumed := page("rate=20000&throughput=")
-	require.Contains(t, assumed, "about 15,800 through AMQP in three zones")
-	require.Regexp(t, `id="throughput">.*15,800 messages`, assumed)
+	require.Contains(t, assumed, "about 11,800 through AMQP in three zones")
+	require.Regexp(t, `id="throughput">.*11,800 messages`, assumed)
 	require.Contains(t, assumed, `name="throughput" value=""`, "the form must not send a figure that nobody gave")
 	given := page("rate=20000&throughput=66600")
 	require.Regexp(t, `id="throughput">.*66,600 messages`, given)

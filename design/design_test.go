@@ -395,9 +395,9 @@ func TestPatterns(t *testing.T) {
 func TestOnlyThePublishedThroughputNamesItsSource(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler = 40_000, time.Millisecond
-	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 15,800 through AMQP in three zones")
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 11,800 through AMQP in three zones")
 	n.Size = 2048
-	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 7,900, estimated from 15,800 of 1 KiB through AMQP in three zones")
+	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 5,900, estimated from 11,800 of 1 KiB through AMQP in three zones")
 	n.Size, n.Throughput = 1024, 50_000
 	require.Contains(t, fmt.Sprint(choose(t, n).Forecast().Warnings), "about 50,000. Measure")
 }

@@ -49,7 +49,7 @@ func (s *Setup) dedupWindowThatFits(n *Needs) time.Duration {
 
 // AssumedThroughput is what one shard carries through AMQP in three zones, as in docs/reference/performance.md.
 // It is the throughput of Defaults.
-const AssumedThroughput = 15_800
+const AssumedThroughput = 11_800
 
 // throughputSource returns where AssumedThroughput was measured, after a space. It is "" for any other.
 func (n *Needs) throughputSource() string {

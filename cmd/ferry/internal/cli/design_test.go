@@ -87,8 +87,8 @@ func TestChart(t *testing.T) {
 func TestDesignWarnsByTheFigureOfThreeZonesUnlessOneIsGiven(t *testing.T) {
 	load := []string{"design", "--rate", "20000", "--handler", "1ms"}
 	out := ferry(t, nil, "", load...).out
-	require.Regexp(t, `Throughput: +15,800 messages .* AMQP in three zones`, out)
-	require.Contains(t, out, "Warning: 20,000 messages a second are more than half of what one shard can do, about 15,800 through AMQP in three zones")
+	require.Regexp(t, `Throughput: +11,800 messages .* AMQP in three zones`, out)
+	require.Contains(t, out, "Warning: 20,000 messages a second are more than half of what one shard can do, about 11,800 through AMQP in three zones")
 	out = ferry(t, nil, "", append(load, "--throughput", "66600")...).out
 	require.Regexp(t, `Throughput: +66,600 messages`, out)
 	require.NotContains(t, out, "three zones")

@@ -36,7 +36,7 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 	present := describeCommands()
 	for i := range present {
 		// The release printed a default that `ferry design` no longer used.
-		present[i] = strings.Replace(present[i], `--throughput number default="15800"`, `--throughput number default="66600"`, 1)
+		present[i] = strings.Replace(present[i], `--throughput number default="11800"`, `--throughput number default="66600"`, 1)
 	}
 	missing := missingLines(t, "commands.txt", 500, present)
 	missing = slices.DeleteFunc(missing, removedFlags.MatchString)
